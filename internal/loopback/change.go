@@ -128,7 +128,11 @@ func (r *Relay) serveLocked(p Port, listeners []*net.TCPListener) *route {
 	}
 	for _, l := range listeners {
 		way.listeners = append(way.listeners, l)
-		way.work.Go(func() { way.accept(l) })
+		way.accepting.Add(1)
+		way.work.Go(func() {
+			defer way.accepting.Add(-1)
+			way.accept(l)
+		})
 	}
 	return way
 }

@@ -6,6 +6,8 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -19,6 +21,7 @@ func (r *Relay) serve(ctx context.Context, l *net.TCPListener, way *route) {
 	for ctx.Err() == nil {
 		switch client, err := l.AcceptTCP(); {
 		case err == nil:
+			way.hadClient.Store(true)
 			r.admit(ctx, client, way)
 		case errors.Is(err, net.ErrClosed):
 			return
@@ -34,10 +37,13 @@ func (r *Relay) serve(ctx context.Context, l *net.TCPListener, way *route) {
 func (r *Relay) admit(ctx context.Context, client *net.TCPConn, way *route) {
 	select {
 	case r.slots <- struct{}{}:
-		way.work.Go(func() {
-			way.carry(ctx, client)
+		way.work.Add(1)
+		go func() {
+			finished := sync.OnceFunc(way.work.Done)
+			way.carry(ctx, client, finished)
 			<-r.slots
-		})
+			finished()
+		}()
 	case <-ctx.Done():
 		reset(client)
 	}
@@ -52,7 +58,9 @@ func hasClient(l *net.TCPListener) (waits bool) {
 	}) == nil && waits
 }
 
-func (way *route) carry(ctx context.Context, client *net.TCPConn) {
+// carry serves one client. If the server is in a child kernel, it calls detach as soon as the client's socket is
+// closed. The end of the other side can wait for a paused child, and meanwhile holds only its slot.
+func (way *route) carry(ctx context.Context, client *net.TCPConn, detach func()) {
 	server, err := way.servers.dial(ctx)
 	if err != nil {
 		way.failures.Add(1)
@@ -60,17 +68,40 @@ func (way *route) carry(ctx context.Context, client *net.TCPConn) {
 		return
 	}
 	way.connections.Add(1)
-	end := func() {
-		for _, s := range []Stream{TCP{client}, server} {
-			if errors.Is(context.Cause(ctx), errRemoved) { // otherwise the kernel still sends the queued data
-				s.Abort()
-			}
-			s.Close()
+	clientSide := &side{Stream: TCP{client}}
+	serverSide := &side{Stream: server}
+	end := sync.OnceFunc(func() {
+		removed := errors.Is(context.Cause(ctx), errRemoved)
+		clientSide.end(removed)
+		if way.servers.connect != nil {
+			detach()
 		}
-	}
+		serverSide.end(removed)
+	})
 	defer end()
 	defer context.AfterFunc(ctx, end)()
-	Join(TCP{client}, server)
+	Join(clientSide, serverSide)
+}
+
+// side is one of the two streams of a connection.
+type side struct {
+	Stream
+	writing atomic.Bool
+}
+
+func (s *side) Write(b []byte) (int, error) {
+	s.writing.Store(true)
+	defer s.writing.Store(false)
+	return s.Stream.Write(b)
+}
+
+// end closes the stream. It sends a reset if the port was removed, or if it cuts off a write: half a reply must not
+// look whole. Otherwise the kernel still sends the queued data.
+func (s *side) end(removed bool) {
+	if removed || s.writing.Load() {
+		s.Abort()
+	}
+	s.Close()
 }
 
 func (e end) dial(ctx context.Context) (server Stream, err error) {

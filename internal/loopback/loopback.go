@@ -69,6 +69,8 @@ type route struct {
 	accept    func(*net.TCPListener)  // serves a listener until abort
 	abort     context.CancelCauseFunc // nil if no work runs
 	work      sync.WaitGroup
+	accepting atomic.Int64 // the listeners that are still served
+	hadClient atomic.Bool
 }
 
 // end is one side of a Port.
@@ -156,7 +158,7 @@ func (r *Relay) drain() {
 	}
 }
 
-// Counts has an entry for each port that has ever been open.
+// Counts has an entry for each port that has ever been open. Beyond maxRoutes, unused automatic ports are missing.
 func (r *Relay) Counts() (counts []Count) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

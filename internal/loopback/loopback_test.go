@@ -99,3 +99,38 @@ func TestCloseDeliversAndEnds(t *testing.T) {
 		t.Errorf("something is lost: %+v", counts)
 	}
 }
+
+func TestReplyThatCloseCutsEndsWithAReset(t *testing.T) {
+	relay, dial := published(t, func(c *net.TCPConn) { _, _ = c.Write(make([]byte, 64<<20)) })
+	c := dial()
+	_, err := c.Read(make([]byte, 1))
+	netlab.Must(t, err)
+	relay.Close()
+	if n, err := io.Copy(io.Discard, c); !errors.Is(err, unix.ECONNRESET) {
+		t.Errorf("the client has read %d bytes and %v", n, err)
+	}
+}
+
+func TestUnusedAutomaticPortsAreForgotten(t *testing.T) {
+	relay, _ := published(t, func(*net.TCPConn) {})
+	publish := func(first, count uint16) {
+		var ports []uint16
+		for i := range count {
+			ports = append(ports, first+i)
+		}
+		list := func() ([]uint16, error) { return ports, nil }
+		netlab.Must(t, relay.PublishServers(list, func(port uint16, why error) { t.Error(port, why) }))
+	}
+	publish(9000, 1)
+	if c, err := net.Dial("tcp", "127.0.0.1:9000"); err == nil { // the reset can come before the dial's end
+		_, _ = io.ReadAll(c)
+		c.Close()
+	}
+	for round := range uint16(12) {
+		publish(10000+round*maxAutomatic, maxAutomatic)
+	}
+	counts := relay.Close()
+	if len(counts) > 2*maxRoutes || counts[0].Host != 8080 || counts[1].Failures != 1 {
+		t.Errorf("%d ports are kept, and the first ones are %+v", len(counts), counts[:2])
+	}
+}

@@ -14,6 +14,9 @@ import (
 // maxAutomatic keeps a namespace from using up the host's ports.
 const maxAutomatic = 256
 
+// maxRoutes bounds the memory for a namespace that listens on one port after the other.
+const maxRoutes = 4 * maxAutomatic
+
 // ServesLocalhost reports whether a server with this address answers the clients of localhost.
 func ServesLocalhost(address netip.Addr) bool {
 	return address.IsUnspecified() || slices.Contains(localhost, address)
@@ -31,6 +34,9 @@ func (r *Relay) PublishServers(list func() ([]uint16, error), skipped func(port 
 	servers, err := list()
 	if err != nil {
 		return err
+	}
+	if len(r.order) > maxRoutes {
+		r.forgetUnusedLocked()
 	}
 	named, automatic := r.portsLocked()
 	known := map[uint16]bool{}
@@ -63,6 +69,19 @@ func (r *Relay) PublishServers(list func() ([]uint16, error), skipped func(port 
 		}
 	}
 	return nil
+}
+
+// forgetUnusedLocked drops the routes of automatic ports that are closed, and have never had a client.
+func (r *Relay) forgetUnusedLocked() {
+	var kept []*route
+	for _, way := range r.order {
+		if way.automatic && way.accepting.Load() == 0 && !way.hadClient.Load() {
+			delete(r.routes, way.Port)
+		} else {
+			kept = append(kept, way)
+		}
+	}
+	r.order = kept
 }
 
 func (r *Relay) publishLocked(p Port) error {
