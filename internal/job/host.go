@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/spec/pump"
 )
 
@@ -37,7 +38,8 @@ type Result struct {
 	MemoryBytes  uint64   // the child's total memory; 0 if the agent does not tell it
 }
 
-// Host is the host's end, for one boot of a child. It is safe for concurrent use.
+// Host is the host's end, for one boot of a child. It is safe for concurrent use. A method with a context returns
+// when that ends, whatever the child does.
 type Host struct {
 	*Channel
 	cfg     Config
@@ -50,11 +52,12 @@ type Host struct {
 	result  Result
 	err     error
 
-	calls     sync.Mutex // held from the choice of localhost to the agent's reply
-	localhost []uint16
+	clock            clockServer
+	localhostChanged wakeup.Signal
 
-	mu    sync.Mutex
-	agent *Peer // nil until it has taken Start
+	mu        sync.Mutex
+	agent     *Peer            // nil until it has taken Start
+	localhost *localhostChange // the latest
 }
 
 // NewHost returns a Host that starts the job as soon as an agent speaks on its Link. Close it.
@@ -66,12 +69,16 @@ func NewHost(cfg Config) *Host {
 		cancel:  cancel,
 		started: make(chan struct{}),
 		done:    make(chan struct{}),
+
+		clock:            clockServer{watchSteps: watchClockSteps, hints: wakeup.NewSignal()},
+		localhostChanged: wakeup.NewSignal(),
+		localhost:        &localhostChange{},
 	}
 	h.running.Go(func() { h.run(ctx) })
 	return h
 }
 
-// Close ends the streams.
+// Close ends the streams. It waits neither for the child nor for a standard stream.
 func (h *Host) Close() {
 	h.cancel()
 	h.running.Wait()
@@ -99,6 +106,7 @@ func (h *Host) end(result Result, err error) {
 
 // Deliver is part of Link. A broken frame ends the job too.
 func (h *Host) Deliver(ctx context.Context, body []byte) error {
+	h.clock.noteFrame()
 	err := h.Channel.Deliver(ctx, body)
 	if err != nil {
 		h.end(Result{}, err)
@@ -134,15 +142,33 @@ func explain(err error) error {
 
 // serve starts the job, and answers the agent until that fails.
 func (h *Host) serve(ctx context.Context, agent *Peer) error {
+	var helpers sync.WaitGroup
+	defer helpers.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	defer agent.Close()
 	defer context.AfterFunc(ctx, agent.Close)()
 	outputs, err := h.openStreams(ctx, agent)
 	if err != nil {
 		return err
 	}
-	if err := h.start(ctx, agent); err != nil {
+	if h.cfg.Command != nil {
+		stream, err := agent.open(ctx, Request{Kind: Clock})
+		if err != nil {
+			return err
+		}
+		helpers.Go(func() { h.clock.serve(ctx, stream) })
+	}
+	localhost := h.wantedLocalhost()
+	if err := h.start(ctx, agent, localhost.ports); err != nil {
 		return err
 	}
+	helpers.Go(func() { h.syncLocalhost(ctx, agent, localhost) })
+	return h.answer(ctx, agent, outputs)
+}
+
+// answer serves the agent's requests, one at a time.
+func (h *Host) answer(ctx context.Context, agent *Peer, outputs *outputs) error {
 	for {
 		req, stream, err := agent.Accept()
 		if err != nil {
@@ -171,15 +197,13 @@ func (h *Host) serve(ctx context.Context, agent *Peer) error {
 	}
 }
 
-func (h *Host) start(ctx context.Context, agent *Peer) error {
-	h.calls.Lock()
+func (h *Host) start(ctx context.Context, agent *Peer, localhost []uint16) error {
 	req := Request{
 		Kind:    Start,
 		Time:    time.Now(),
 		Command: h.cfg.Command,
-		Ports:   h.localhost,
+		Ports:   localhost,
 	}
-	defer h.calls.Unlock()
 	if _, err := agent.Call(ctx, req); err != nil {
 		return err
 	}
@@ -221,37 +245,12 @@ func (h *Host) Resize(ctx context.Context, size Size) error {
 	return err
 }
 
-// SetLocalhost makes these ports of the job's localhost lead to the child's gateway, and no others.
-func (h *Host) SetLocalhost(ports []uint16) error {
-	h.calls.Lock()
-	defer h.calls.Unlock()
-	ctx, cancel := context.WithTimeout(context.Background(), callTime)
-	defer cancel()
-	_, err := h.call(ctx, Request{Kind: Localhost, Ports: ports})
-	if err != nil && !errors.Is(err, ErrNotStarted) {
-		return err
-	}
-	h.localhost = ports
-	return nil
-}
-
-// Servers returns the TCP ports on which the job's localhost listens.
-func (h *Host) Servers() ([]uint16, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), callTime)
-	defer cancel()
-	reply, err := h.call(ctx, Request{Kind: Servers})
-	if errors.Is(err, ErrNotStarted) {
-		return nil, nil
-	}
-	return reply.Ports, err
-}
-
 // Connect connects to a TCP port of the job's localhost.
 func (h *Host) Connect(ctx context.Context, port uint16) (*Stream, error) {
 	agent, err := h.peer()
 	if err != nil {
 		return nil, err
 	}
-	_, stream, err := agent.ask(ctx, Request{Kind: Connect, Ports: []uint16{port}})
-	return stream, err
+	got := agent.ask(ctx, Request{Kind: Connect, Ports: []uint16{port}})
+	return got.connection, got.err
 }

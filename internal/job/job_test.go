@@ -86,6 +86,7 @@ func playAgent(t *testing.T, c *Channel, run func(streams map[Kind]*Stream)) {
 func newHost(t *testing.T, cfg Config) *Host {
 	cfg.Command = &Command{Args: Texts([]string{"job"})}
 	h := NewHost(cfg)
+	h.clock.watchSteps = func(context.Context, func()) error { return errors.ErrUnsupported }
 	t.Cleanup(h.Close)
 	return h
 }
@@ -213,13 +214,14 @@ func message(text string) string { return "\x00\x00\x00" + string([]byte{byte(le
 // must end, and must keep the child's control characters out of its messages.
 func FuzzStreams(f *testing.F) {
 	const data, window, syn, ack, fin = 0, 1, 1, 2, 4
-	started := muxFrame(data, ack, 7, message("{}"))
+	started := muxFrame(data, ack, 9, message("{}"))
 	f.Add(bytes.Join([][]byte{
 		started, muxFrame(data, ack, 3, "output"), muxFrame(window, fin, 3, ""), muxFrame(window, fin, 5, ""),
 		muxFrame(data, syn, 2, message(`{"kind":"denials","ports":[80]}`)),
 		muxFrame(data, syn, 4, message(`{"kind":"end","status":3,"error":"\u001b[2J"}`)),
 	}, nil))
-	f.Add(muxFrame(data, ack, 7, message(`{"error":"no\u001b"}`)))
+	f.Add(muxFrame(data, ack, 9, message(`{"error":"no\u001b"}`)))
+	f.Add(append(muxFrame(data, ack, 7, message("{}")+"questions for the clock"), started...))
 	f.Add(append(started, muxFrame(data, syn, 2, "\xff\xff\xff\xff")...))
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		h := newHost(t, Config{Denials: func(context.Context, []uint16) string { return "none" }})

@@ -16,6 +16,7 @@ const (
 	Stdout Kind = "stdout"
 	Stderr Kind = "stderr"
 
+	Clock     Kind = "clock"     // before a Start with a Command; see clock.go for the bytes behind the Reply
 	Start     Kind = "start"     // Time, and perhaps Command and Ports
 	Signal    Kind = "signal"    // Signal
 	Resize    Kind = "resize"    // Size
@@ -38,6 +39,7 @@ type Request struct {
 	Signal  int       `json:"signal,omitempty"`
 	Size    Size      `json:"size,omitzero"`
 	Ports   []uint16  `json:"ports,omitempty"`
+	Wait    bool      `json:"wait,omitempty"` // of Servers: reply only when they differ from Ports
 	Status  uint8     `json:"status,omitempty"`
 	Error   string    `json:"error,omitempty"`
 

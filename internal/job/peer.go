@@ -6,11 +6,9 @@ import (
 	"io"
 	"math"
 	"net"
-	"time"
+	"sync/atomic"
 
 	"github.com/libp2p/go-yamux/v5"
-
-	"mknet/spec/pump"
 )
 
 const (
@@ -27,6 +25,8 @@ const (
 type Peer struct {
 	mux          *yamux.Session
 	messageBytes uint32 // the most that it may send
+	resets       *orderedResets
+	turns        turns
 }
 
 // AcceptHost waits for the next host that speaks on an agent's Channel. Close it.
@@ -55,11 +55,17 @@ func (c *Channel) acceptPeer(ctx context.Context, start startMux, streams, messa
 	config.MaxIncomingStreams = streams
 	config.AcceptBacklog = int(min(streams, 256)) // a stream that was reset counts only here
 	config.LogOutput = io.Discard
-	mux, err := start(conn, config, nil)
+	resets := &orderedResets{Conn: conn}
+	mux, err := start(resets, config, nil)
 	if err != nil {
 		return nil, err
 	}
-	return &Peer{mux: mux, messageBytes: messageBytes}, nil
+	return &Peer{
+		mux:          mux,
+		messageBytes: messageBytes,
+		resets:       resets,
+		turns:        turns{taken: map[Kind]chan struct{}{}},
+	}, nil
 }
 
 // Close ends all streams.
@@ -75,19 +81,23 @@ func (p *Peer) Accept() (Request, *Stream, error) {
 		var req Request
 		err = readMessage(raw, p.messageBytes, &req)
 		if err == nil || errors.Is(err, ErrProtocol) {
-			return req, &Stream{raw}, err
+			return req, p.newStream(raw, req.Kind), err
 		}
 		_ = raw.Reset() // its caller has given up
 	}
 }
 
-// open begins a stream, and does not wait for the peer.
+// open begins a stream, and reads no reply. If the peer reads nothing, it can wait until Close.
 func (p *Peer) open(ctx context.Context, req Request) (*Stream, error) {
-	raw, err := p.mux.OpenStream(ctx)
+	raw, err := p.mux.OpenStream(context.WithoutCancel(ctx)) // see call.go
 	if err != nil {
 		return nil, err
 	}
-	s := &Stream{raw}
+	s := p.newStream(raw, req.Kind)
+	if ctx.Err() != nil {
+		s.Abort()
+		return nil, context.Cause(ctx)
+	}
 	defer interruptAtEnd(ctx, raw.SetWriteDeadline)()
 	if err := writeMessage(raw, req); err != nil {
 		s.Abort()
@@ -96,45 +106,32 @@ func (p *Peer) open(ctx context.Context, req Request) (*Stream, error) {
 	return s, nil
 }
 
-// RefusedError has the Error of a Reply.
-type RefusedError struct{ Text string }
-
-func (e *RefusedError) Error() string { return e.Text }
-
-// ask begins a stream, and waits for its Reply.
-func (p *Peer) ask(ctx context.Context, req Request) (Reply, *Stream, error) {
-	s, err := p.open(ctx, req)
-	if err != nil {
-		return Reply{}, nil, err
-	}
-	var reply Reply
-	release := interruptAtEnd(ctx, s.raw.SetReadDeadline)
-	err = readMessage(s, p.messageBytes, &reply)
-	release()
-	if err == nil && reply.Error != "" {
-		err = &RefusedError{pump.Printable(reply.Error)}
-	}
-	if err != nil {
-		s.Abort()
-		return Reply{}, nil, err
-	}
-	return reply, s, nil
+// Stream behaves as a TCP connection does. But if the peer reads nothing, each method can wait until the Peer's Close.
+type Stream struct {
+	raw      *yamux.Stream
+	peer     *Peer
+	wasReset atomic.Bool // see orderedResets
 }
 
-// Call sends a request, and waits for its reply.
-func (p *Peer) Call(ctx context.Context, req Request) (Reply, error) {
-	reply, s, err := p.ask(ctx, req)
-	if err == nil {
-		s.Close()
+func (p *Peer) newStream(raw *yamux.Stream, kind Kind) *Stream {
+	s := &Stream{raw: raw, peer: p}
+	if kind == Connect {
+		p.resets.watch(s)
 	}
-	return reply, err
+	return s
 }
-
-// Stream behaves as a TCP connection does.
-type Stream struct{ raw *yamux.Stream }
 
 // Read returns io.EOF only after the peer's CloseWrite or Close.
-func (s *Stream) Read(b []byte) (int, error) { return s.raw.Read(b) }
+func (s *Stream) Read(b []byte) (int, error) {
+	n, err := s.raw.Read(b)
+	if n > 0 {
+		return n, nil // only a window update has failed, and more bytes may wait
+	}
+	if errors.Is(err, io.EOF) && s.wasReset.Load() {
+		return 0, yamux.ErrStreamReset
+	}
+	return 0, err
+}
 
 // Write waits while the window is full.
 func (s *Stream) Write(b []byte) (int, error) { return s.raw.Write(b) }
@@ -149,7 +146,10 @@ func (s *Stream) Close() {
 }
 
 // Abort ends both directions with an error.
-func (s *Stream) Abort() { _ = s.raw.Reset() } // it never fails
+func (s *Stream) Abort() {
+	s.peer.resets.forget(s)
+	_ = s.raw.Reset() // it never fails
+}
 
 // Reply answers the request of a stream that the peer has opened. err replaces the reply.
 func (s *Stream) Reply(reply Reply, err error) {
@@ -158,6 +158,3 @@ func (s *Stream) Reply(reply Reply, err error) {
 	}
 	_ = writeMessage(s, reply) // it fails if the caller has given up
 }
-
-// callTime limits a call that the agent answers at once. It covers a new session.
-const callTime = 3 * time.Second

@@ -14,24 +14,27 @@ import (
 
 	"mknet/internal/job"
 	"mknet/internal/loopback"
+	"mknet/internal/wakeup"
 	"mknet/mk-agent/internal/command"
 )
 
 const (
 	// maxRefused is more than a report shows.
 	maxRefused = 256
-	// drainTime lets the clients of published ports read the last reply of a job.
-	drainTime = 5 * time.Second
+	// The clients of published ports get drainTime to read the last reply of a job, or stallTime if none reads.
+	drainTime = 30 * time.Second
+	stallTime = 5 * time.Second
 )
 
 // localhost lets a job use the host's open ports at its own localhost, as a command of `mknetd run` does. The host
 // has them at the child's gateway.
 type localhost struct {
-	gateway  netip.Addr
-	relay    *loopback.Relay
-	refusals *loopback.Refusals
-	changing sync.Mutex
-	clients  atomic.Int64 // the open connections to published ports
+	gateway   netip.Addr
+	relay     *loopback.Relay
+	refusals  *loopback.Refusals
+	changing  sync.Mutex
+	clients   atomic.Int64 // the open connections to published ports
+	sentBytes atomic.Int64 // to those clients
 }
 
 func newLocalhost(gateway netip.Addr, ports []uint16) (*localhost, error) {
@@ -65,8 +68,10 @@ func (l *localhost) forward(numbers []uint16) error {
 	return err
 }
 
-// servers returns the ports on which the job listens.
+// servers returns the sorted ports on which the job listens.
 func (l *localhost) servers() (ports []uint16) {
+	l.changing.Lock() // a new port of the relay must not look like a server
+	defer l.changing.Unlock()
 	own, _ := l.relay.Ports()
 	for _, server := range command.Listeners() {
 		isOwn := slices.ContainsFunc(own, func(p loopback.Port) bool { return p.Inside == server.Port() })
@@ -74,7 +79,31 @@ func (l *localhost) servers() (ports []uint16) {
 			ports = append(ports, server.Port())
 		}
 	}
-	return ports
+	slices.Sort(ports)
+	return slices.Compact(ports)
+}
+
+// reportChange replies when the job's servers differ from the known ones. It gives up if the host ends the stream.
+func (l *localhost) reportChange(ctx context.Context, known []uint16, host *job.Stream) {
+	ctx, cancel := context.WithCancel(ctx)
+	var reader sync.WaitGroup
+	defer reader.Wait()
+	defer host.Close()
+	reader.Go(func() {
+		_, _ = host.Read(make([]byte, 1)) // the host sends no more bytes
+		cancel()
+	})
+	for {
+		began := time.Now()
+		ports := l.servers()
+		if !slices.Equal(ports, known) {
+			host.Reply(job.Reply{Ports: ports}, nil)
+			return
+		}
+		if !wakeup.Sleep(ctx, job.ScanPause(time.Since(began))) {
+			return
+		}
+	}
 }
 
 func (l *localhost) refused() []uint16 {
@@ -93,13 +122,31 @@ func (l *localhost) connect(ctx context.Context, port uint16, client *job.Stream
 	}
 	defer server.Close()
 	defer context.AfterFunc(ctx, server.Close)()
-	loopback.Join(client, server)
+	loopback.Join(countedStream{client, &l.sentBytes}, server)
+}
+
+// countedStream counts the bytes that it writes.
+type countedStream struct {
+	*job.Stream
+	written *atomic.Int64
+}
+
+func (s countedStream) Write(b []byte) (int, error) {
+	n, err := s.Stream.Write(b)
+	s.written.Add(int64(n))
+	return n, err
 }
 
 // drain waits for the bytes that a job has left in its sockets.
 func (l *localhost) drain() {
 	l.relay.Close()
-	for end := time.Now().Add(drainTime); l.clients.Load() > 0 && time.Now().Before(end); {
+	began := time.Now()
+	progress := began
+	for l.clients.Load() > 0 && time.Since(progress) < stallTime && time.Since(began) < drainTime {
+		before := l.sentBytes.Load()
 		time.Sleep(10 * time.Millisecond)
+		if l.sentBytes.Load() > before {
+			progress = time.Now()
+		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"log/slog"
 	"sync"
+	"time"
 
 	"mknet/internal/job"
 )
@@ -75,6 +76,7 @@ func (s *Server) serveHost(ctx context.Context, host *job.Peer) error {
 	defer host.Close()
 	defer context.AfterFunc(ctx, host.Close)()
 	streams := map[job.Kind]*job.Stream{}
+	followsClock := false
 	for {
 		req, stream, err := host.Accept()
 		if err != nil {
@@ -89,7 +91,12 @@ func (s *Server) serveHost(ctx context.Context, host *job.Peer) error {
 		switch req.Kind {
 		case job.Stdin, job.Stdout, job.Stderr:
 			streams[req.Kind] = stream
+		case job.Clock:
+			followsClock = s.followClock(stream, &requests)
 		case job.Start:
+			if followsClock || (req.Command != nil && s.hasStarted()) {
+				call.Time = time.Time{} // it is late by its travel time, so it would step the clock backwards
+			}
 			call.streams = streams
 			streams = map[job.Kind]*job.Stream{}
 			s.pass(ctx, call)
@@ -121,6 +128,8 @@ func (s *Server) answer(ctx context.Context, req job.Request, stream *job.Stream
 		stream.Reply(job.Reply{}, j.stdio.resize(req.Size))
 	case req.Kind == job.Localhost:
 		stream.Reply(job.Reply{}, j.localhost.forward(req.Ports))
+	case req.Kind == job.Servers && req.Wait:
+		j.localhost.reportChange(ctx, req.Ports, stream)
 	case req.Kind == job.Servers:
 		stream.Reply(job.Reply{Ports: j.localhost.servers()}, nil)
 	case req.Kind == job.Connect && len(req.Ports) == 1:

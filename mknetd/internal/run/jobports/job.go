@@ -13,6 +13,7 @@ import (
 
 	"mknet/internal/job"
 	"mknet/internal/loopback"
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/policy/localports"
 	"mknet/spec/api"
 )
@@ -59,7 +60,9 @@ func Start(config Config, first localports.Set) (*Job, error) {
 	j := &Job{config: config, relay: relay}
 	j.publisher = publisher{
 		relay:   relay,
-		servers: config.servers,
+		inside:  config.Inside,
+		agent:   config.Agent,
+		changed: wakeup.NewSignal(),
 		skipped: map[uint16]error{},
 		note:    config.Note,
 		named:   map[uint16]bool{},
@@ -134,7 +137,8 @@ func (j *Job) open(s localports.Set) (opened localports.Set, err error) {
 	}
 	if err != nil {
 		j.relay.Remove(opened.Ports)
-		_ = j.tellAgent() // a port of the child that stays open leads nowhere
+		j.publisher.changed.Send() // Add may have withdrawn an automatic port
+		_ = j.tellAgent()          // a port of the child that stays open leads nowhere
 		return localports.Set{}, err
 	}
 	return opened, nil
@@ -204,6 +208,7 @@ func (j *Job) revoke(s localports.Set) error {
 		j.relay.RemoveAutomatic()
 	}
 	j.relay.Remove(ports)
-	_ = j.tellAgent() // the ports are closed also without the child's help
+	j.publisher.changed.Send() // a server that has lost its named port is now one for Auto
+	_ = j.tellAgent()          // the ports are closed also without the child's help
 	return nil
 }

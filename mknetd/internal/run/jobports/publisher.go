@@ -1,61 +1,102 @@
 package jobports
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"mknet/internal/job"
 	"mknet/internal/loopback"
+	"mknet/internal/wakeup"
 )
 
-const (
-	// publishPeriod is shorter than a browser needs to open a link. The kernel reports no new listener.
-	publishPeriod = 100 * time.Millisecond
-	// pauseFactor keeps a command with very many listeners from using up a CPU.
-	pauseFactor = 9
-	maxWarnings = 8
-)
+const maxWarnings = 8
 
-// publisher does the work of Auto.
+// publisher does the work of Auto. It scans the namespace of a command, or takes the reports of a child's agent.
 type publisher struct {
 	relay    *loopback.Relay
-	servers  func() ([]uint16, error)
+	inside   loopback.Namespace
+	agent    *job.Host // nil for a command
+	reported atomic.Pointer[[]uint16]
+	changed  wakeup.Signal // asks for a round
+	retry    bool          // the last round has skipped a server
 	skipped  map[uint16]error
 	note     func(string)
-	named    map[uint16]bool // by a note
-	stopping chan struct{}   // nil unless it runs
+	named    map[uint16]bool    // by a note
+	cancel   context.CancelFunc // nil unless it runs
 	work     sync.WaitGroup
 }
 
-func (p *publisher) runs() bool { return p.stopping != nil }
+func (p *publisher) runs() bool { return p.cancel != nil }
 
-// start returns when the present servers are published.
+// start returns when the present servers are published. Those of a paused child follow later.
 func (p *publisher) start() error {
+	ctx, cancel := context.WithCancel(context.Background())
+	p.cancel = cancel
+	if p.agent != nil {
+		p.watchAgent(ctx)
+	}
 	if err := p.publish(); err != nil {
+		p.stop()
 		return fmt.Errorf("-p auto: %w", err)
 	}
-	p.stopping = make(chan struct{})
-	p.work.Go(p.follow)
+	p.work.Go(func() { p.follow(ctx) })
 	return nil
 }
 
-func (p *publisher) follow() {
-	pause := publishPeriod
+// watchAgent takes the agent's reports until ctx ends. If the job runs, it waits a moment for the first one.
+func (p *publisher) watchAgent(ctx context.Context) {
+	p.reported.Store(new([]uint16))
+	arrived := wakeup.NewSignal()
+	p.work.Go(func() {
+		p.agent.WatchServers(ctx, func(ports []uint16) {
+			p.reported.Store(&ports)
+			p.changed.Send()
+			arrived.Send()
+		})
+	})
+	select {
+	case <-p.agent.Started():
+		patient, cancel := context.WithTimeout(ctx, job.Patience)
+		defer cancel()
+		wakeup.Wait(patient, arrived)
+	default:
+	}
+}
+
+func (p *publisher) follow(ctx context.Context) {
+	var took time.Duration
 	for {
+		var again <-chan time.Time
+		if p.agent == nil || p.retry {
+			again = time.After(job.ScanPause(took))
+		}
 		select {
-		case <-time.After(pause):
-		case <-p.stopping:
+		case <-again:
+		case <-p.changed:
+		case <-ctx.Done():
 			return
 		}
 		began := time.Now()
 		_ = p.publish() // it has worked once, so the next round may work again
-		pause = max(publishPeriod, pauseFactor*time.Since(began))
+		took = time.Since(began)
 	}
 }
 
+// servers returns the sorted ports at which the job's localhost has a server.
+func (p *publisher) servers() ([]uint16, error) {
+	if p.agent == nil {
+		return Servers(p.inside)
+	}
+	return *p.reported.Load(), nil
+}
+
 func (p *publisher) publish() error {
+	p.retry = false
 	err := p.relay.PublishServers(p.servers, p.noteSkipped)
 	_, automatic := p.relay.Ports()
 	for _, port := range automatic {
@@ -69,13 +110,14 @@ func (p *publisher) publish() error {
 
 func (p *publisher) stop() {
 	if p.runs() {
-		close(p.stopping)
+		p.cancel()
 		p.work.Wait()
-		p.stopping = nil
+		p.cancel = nil
 	}
 }
 
 func (p *publisher) noteSkipped(port uint16, why error) {
+	p.retry = true
 	if len(p.skipped) < maxWarnings {
 		p.skipped[port] = why
 	}

@@ -29,13 +29,3 @@ func Servers(in loopback.Namespace) (ports []uint16, err error) {
 	slices.Sort(ports)
 	return slices.Compact(ports), err
 }
-
-// servers returns the sorted ports at which the job's localhost has a server.
-func (c Config) servers() ([]uint16, error) {
-	if c.Agent == nil {
-		return Servers(c.Inside)
-	}
-	ports, err := c.Agent.Servers()
-	slices.Sort(ports) // the child may be hostile
-	return slices.DeleteFunc(slices.Compact(ports), func(port uint16) bool { return port == 0 }), err
-}
