@@ -7,6 +7,7 @@ package jobs
 import (
 	_ "embed"
 	"fmt"
+	"slices"
 )
 
 // Job is a row of the table.
@@ -37,7 +38,7 @@ var terminal string
 
 // Table has the jobs. bytes is the size of the large streams.
 func Table(bytes int) []Job {
-	return append(streams(bytes), append(ends, surroundings...)...)
+	return slices.Concat(streams(bytes), ends, surroundings, []Job{TCP()})
 }
 
 func streams(bytes int) []Job {

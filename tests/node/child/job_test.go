@@ -19,7 +19,7 @@ func TestTableOfJobs(t *testing.T) {
 	n := node.New(t)
 	n.StartNames(t)
 	netlab.Must(t, netlab.EmptyDirectory("/var/lib/project", 0o755))
-	for _, job := range jobs.Table(4 << 20) {
+	for _, job := range append(jobs.Table(4<<20), jobs.PausedChild) {
 		if job.Sites || job.Slow {
 			continue
 		}
