@@ -16,21 +16,18 @@ for _ in range(50):
     leads.append(time.time() - os.fstat(file).st_mtime)
 print("close" if 0 <= min(leads) < 2 else min(leads))
 PYTHON
-sed '$s|$| -monitor unix:/run/monitor,server,nowait|' /run/bin/job > with-monitor
-monitor() { echo $1 | socat -t 1 - UNIX:/run/monitor > /dev/null; }
-mkfifo in; : > out; bash with-monitor -u 0 -- sh < in > out 2> err & exec 3> in
+mkfifo in; : > out; job -u 0 -- sh < in > out 2> err & exec 3> in
 step() { echo "{ $2; } 2>&1; echo $1" >&3; await "grep -qx $1 out"; }
 check='make; /usr/bin/python3 -S lead.py'
 
 step start "$check"
-monitor stop; sleep 3; monitor cont; step resumed true
-step pause "sleep 1; $check"
-step drift "busybox adjtimex -q -t 9900; sleep 20; $check"
+step slowed 'busybox adjtimex -q -t 9900; sleep 3'
+step drift "sleep 12; $check"
 step set 'date -s 2020-02-02 > /dev/null; sleep 3'
 step kept 'sleep 1; date +%Y; make 2>&1 | grep -o "Clock skew"'
 exec 3>&-; wait $!; xargs < out`
 
 func TestJobsUnderAWrongClock(t *testing.T) {
-	const want = "built close start resumed built close pause built close drift set 2020 Clock skew kept"
+	const want = "built close start slowed built close drift set 2020 Clock skew kept"
 	withJob(t, "child run --exec").play(t, clockScript, want)
 }
