@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/rawio"
 	wire "mknet/spec/pump"
 )
 
@@ -146,7 +147,7 @@ func (r *receiver) account() {
 func (r *receiver) write(fd uintptr) bool {
 	for {
 		if r.packet != nil {
-			_, err := rawWrite(int(fd), r.packet)
+			_, err := rawio.Write(int(fd), r.packet)
 			switch {
 			case err == nil:
 				r.packets++

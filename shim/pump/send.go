@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/rawio"
 	wire "mknet/spec/pump"
 )
 
@@ -127,7 +128,7 @@ func (b *sender) read(fd, room, messages int) bool {
 			break
 		}
 		at := b.end + wire.HeaderBytes
-		n, err := rawRead(fd, b.buf[at:b.end+wire.MaxFrameBytes])
+		n, err := rawio.Read(fd, b.buf[at:b.end+wire.MaxFrameBytes])
 		switch {
 		case err == nil && n > b.header:
 			b.add(at, n)

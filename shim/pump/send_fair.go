@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/rawio"
 	wire "mknet/spec/pump"
 )
 
@@ -117,7 +118,7 @@ func (b *fairSender) noteNoCredit() {
 func (b *fairSender) load(fd uintptr) {
 	for range maxLoad {
 		p := hold(largestHeldBytes)
-		n, err := rawRead(int(fd), p.bytes)
+		n, err := rawio.Read(int(fd), p.bytes)
 		if err == nil && n > b.header {
 			if dropped := b.backlog.add(p.cut(n), b.header); dropped > 0 {
 				b.s.cfg.Counters.backlogDrops.Add(uint64(dropped))

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/internal/rawio"
 )
 
 // socket reads and writes the connection of a lane. It uses the descriptor if the connection
@@ -17,36 +19,7 @@ import (
 type socket struct {
 	conn    net.Conn
 	raw     syscall.RawConn // nil: no descriptor
-	in, out call
-}
-
-// call is a read or write of the descriptor. It is reused, so that no packet allocates.
-type call struct {
-	do   func(fd uintptr) bool // for syscall.RawConn
-	buf  []byte
-	wait bool // for the poller, instead of failing with EAGAIN
-	n    int
-	err  error
-}
-
-func (c *call) init(transfer func(fd int, b []byte) (int, error)) {
-	c.do = func(fd uintptr) bool {
-		for {
-			c.n, c.err = transfer(int(fd), c.buf)
-			if !errors.Is(c.err, unix.EINTR) {
-				return !c.wait || !errors.Is(c.err, unix.EAGAIN)
-			}
-		}
-	}
-}
-
-// run makes the call through the Read or Write of a syscall.RawConn.
-func (c *call) run(through func(func(uintptr) bool) error, b []byte, wait bool) (int, error) {
-	c.buf, c.wait = b, wait
-	if err := through(c.do); err != nil {
-		return 0, err
-	}
-	return c.n, c.err
+	in, out rawio.Call
 }
 
 func newSocket(conn net.Conn, messageBytes int) *socket {
@@ -58,24 +31,24 @@ func newSocket(conn net.Conn, messageBytes int) *socket {
 	if c, ok := conn.(syscall.Conn); ok {
 		if raw, err := c.SyscallConn(); err == nil {
 			s.raw = raw
-			s.in.init(newFairReader(messageBytes).read)
-			s.out.init(writerOf(conn))
+			s.in.Init(newFairReader(messageBytes))
+			s.out.Init(writerOf(conn))
 		}
 	}
 	return s
 }
 
-// writerOf returns rawWrite, or a function that calls it in pieces if the transport limits the size of a write.
-func writerOf(conn net.Conn) func(fd int, b []byte) (int, error) {
+// writerOf returns rawio.Write, or a function that calls it in pieces if the transport limits the size of a write.
+func writerOf(conn net.Conn) rawio.Transfer {
 	limited, ok := conn.(interface{ LargestWrite() int })
 	if !ok {
-		return rawWrite
+		return rawio.Write
 	}
 	largest := limited.LargestWrite()
 	return func(fd int, b []byte) (int, error) {
 		written := 0
 		for piece := range slices.Chunk(b, largest) {
-			n, err := rawWrite(fd, piece)
+			n, err := rawio.Write(fd, piece)
 			if err != nil && written == 0 {
 				return n, err
 			}
@@ -96,7 +69,7 @@ func (s *socket) read(raw syscall.RawConn, b []byte) (int, error) {
 	if raw == nil {
 		return s.conn.Read(b)
 	}
-	n, err := s.in.run(raw.Read, b, true)
+	n, err := s.in.Run(raw.Read, b, true)
 	if n == 0 && err == nil {
 		return 0, io.EOF
 	}
@@ -108,7 +81,7 @@ func (s *socket) write(b []byte) (int, error) {
 	if s.raw == nil {
 		return s.conn.Write(b)
 	}
-	return s.out.run(s.raw.Write, b, true)
+	return s.out.Run(s.raw.Write, b, true)
 }
 
 const tryWait = 4 * time.Millisecond
@@ -117,7 +90,7 @@ const tryWait = 4 * time.Millisecond
 // take tryWait.
 func (s *socket) tryWrite(b []byte) (int, error) {
 	if s.raw != nil {
-		return s.out.run(s.raw.Write, b, false)
+		return s.out.Run(s.raw.Write, b, false)
 	}
 	if err := s.conn.SetWriteDeadline(time.Now().Add(tryWait)); err != nil {
 		return 0, err

@@ -5,22 +5,9 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/internal/rawio"
 )
-
-// The pump's descriptors never block, so it reads and writes them without telling Go's
-// scheduler. An ordinary call wakes the runtime's monitor thread, which then polls every
-// 20 microseconds. That costs more than the packet.
-
-func rawRead(fd int, b []byte) (int, error)  { return rawTransfer(unix.SYS_READ, fd, b) }
-func rawWrite(fd int, b []byte) (int, error) { return rawTransfer(unix.SYS_WRITE, fd, b) }
-
-func rawTransfer(call uintptr, fd int, b []byte) (int, error) {
-	n, _, errno := unix.RawSyscall(call, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)))
-	if errno != 0 {
-		return 0, errno
-	}
-	return int(n), nil
-}
 
 // messagesPerRead covers a largest packet on the multikernel transport. More would delay the
 // credit for it.
@@ -44,7 +31,7 @@ type messageReader struct {
 func (r *messageReader) read(fd int, b []byte) (int, error) {
 	slots := min(messagesPerRead, len(b)/r.messageBytes)
 	if slots == 0 || r.unsupported {
-		return rawRead(fd, b)
+		return rawio.Read(fd, b)
 	}
 	for i := range slots {
 		r.slots[i].Base = &b[i*r.messageBytes]
@@ -56,7 +43,7 @@ func (r *messageReader) read(fd int, b []byte) (int, error) {
 	if errno != 0 {
 		r.unsupported = errors.Is(errno, unix.ENOTSOCK) || errors.Is(errno, unix.ENOSYS) || errors.Is(errno, unix.EPERM)
 		if r.unsupported {
-			return rawRead(fd, b)
+			return rawio.Read(fd, b)
 		}
 		return 0, errno
 	}
@@ -68,38 +55,11 @@ func (r *messageReader) read(fd int, b []byte) (int, error) {
 	return n, nil
 }
 
-// The monitor thread also preempts goroutines. With one CPU, a receiver that never waits would
-// stop all others while that thread sleeps. A sender does wait, for credit.
-const (
-	longRunBytes  = 2 << 20 // a few milliseconds of work
-	readCostBytes = 4 << 10 // a call takes about as long as this many bytes
-)
-
-// fairReader reads with raw calls, and with an ordinary one after a long run without a wait.
-type fairReader struct {
-	raw      func(fd int, b []byte) (int, error)
-	runBytes int
-}
-
 // newFairReader returns a reader of several messages at once, or a plain one if messageBytes is 0.
-func newFairReader(messageBytes int) *fairReader {
+func newFairReader(messageBytes int) rawio.Transfer {
 	if messageBytes == 0 {
-		return &fairReader{raw: rawRead}
+		return rawio.Fair(rawio.Read)
 	}
 	messages := &messageReader{messageBytes: messageBytes}
-	return &fairReader{raw: messages.read}
-}
-
-func (r *fairReader) read(fd int, b []byte) (int, error) {
-	read := r.raw
-	if r.runBytes >= longRunBytes {
-		read, r.runBytes = unix.Read, 0
-	}
-	n, err := read(fd, b)
-	if err != nil {
-		r.runBytes = 0
-		return 0, err
-	}
-	r.runBytes += n + readCostBytes
-	return n, nil
+	return rawio.Fair(messages.read)
 }

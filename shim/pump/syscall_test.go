@@ -54,7 +54,7 @@ func TestMessagesNeedNoSocket(t *testing.T) {
 	defer w.Close()
 	put(t, w, false, []byte("message"))
 	got := make([]byte, 2*slotBytes)
-	if n, err := newFairReader(slotBytes).read(int(r.Fd()), got); err != nil || string(got[:n]) != "message" {
+	if n, err := newFairReader(slotBytes)(int(r.Fd()), got); err != nil || string(got[:n]) != "message" {
 		t.Errorf("got %q, %v", got[:n], err)
 	}
 }

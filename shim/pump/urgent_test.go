@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/rawio"
 	"mknet/tests/lab/netlab"
 )
 
@@ -30,7 +31,7 @@ func TestBusyReaderWakes(t *testing.T) {
 			tries := 0
 			err := u.Read(func(fd uintptr) bool {
 				u.counters.rxBytes.Add(1 << 40)
-				n, _ := rawRead(int(fd), make([]byte, 100))
+				n, _ := rawio.Read(int(fd), make([]byte, 100))
 				if tries++; tries == 2 { // only a busy reader tries again without an event
 					switch event {
 					case "packet":

@@ -31,7 +31,7 @@ var (
 	inRepeat   = place{engine + "delete.go", "if e.store.Count() <= fewEndpoints"}
 	inRelease  = place{"mknetd/internal/ipam/ipam.go", "a.free(addr)\n\treturn nil"}
 	inRules    = place{"mknetd/internal/kernel/firewall/change.go", "return f.inEach(func(f *Firewall) error { " + remove}
-	inPump     = place{"shim/pump/receive.go", "_, err := rawWrite(int(fd), r.packet)"}
+	inPump     = place{"shim/pump/receive.go", "_, err := rawio.Write(int(fd), r.packet)"}
 	inSession  = place{"shim/session/carry.go", "return data.Run(ctx, c, queues, s.Lanes)"}
 	inBacklog  = place{"shim/pump/backlog.go", "b.remove(b.longest()).release()"}
 	inPings    = place{"shim/pump/keepalive.go", "silent := make("}

@@ -1,0 +1,52 @@
+// Package rawio reads and writes non-blocking descriptors without telling Go's scheduler. An ordinary call wakes the
+// runtime's monitor thread, which then polls every 20 microseconds. That costs more than a packet.
+package rawio
+
+import (
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// Transfer is one read or write of a descriptor.
+type Transfer func(fd int, b []byte) (int, error)
+
+// Read is read(2). fd must be non-blocking.
+func Read(fd int, b []byte) (int, error) { return transfer(unix.SYS_READ, fd, b) }
+
+// Write is write(2). fd must be non-blocking.
+func Write(fd int, b []byte) (int, error) { return transfer(unix.SYS_WRITE, fd, b) }
+
+func transfer(call uintptr, fd int, b []byte) (int, error) {
+	n, _, errno := unix.RawSyscall(call, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)))
+	if errno != 0 {
+		return 0, errno
+	}
+	return int(n), nil
+}
+
+const (
+	longRunBytes  = 2 << 20 // a few milliseconds of work
+	readCostBytes = 4 << 10 // a call takes about as long as this many bytes
+)
+
+// Fair returns a Transfer that reads with raw, and with an ordinary call after a long run without a wait.
+// The monitor thread also preempts goroutines. With one CPU, a reader that never waits would stop all others while
+// that thread sleeps.
+func Fair(raw Transfer) Transfer {
+	runBytes := 0
+	return func(fd int, b []byte) (int, error) {
+		read := raw
+		if runBytes >= longRunBytes {
+			read = unix.Read
+			runBytes = 0
+		}
+		n, err := read(fd, b)
+		if err != nil {
+			runBytes = 0
+			return 0, err
+		}
+		runBytes += n + readCostBytes
+		return n, nil
+	}
+}
