@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"mknet/internal/rawio"
 	"mknet/spec/pump"
 )
 
@@ -28,21 +29,27 @@ type Link interface {
 
 // SocketLink leads to a Channel in another process, so that a job outlives its shim. Each message of the
 // SOCK_SEQPACKET socket is the body of a frame.
-type SocketLink struct{ Conn net.Conn }
+type SocketLink struct {
+	conn net.Conn
+	file *rawio.File
+}
+
+// NewSocketLink returns the Link on a socket. The caller closes conn.
+func NewSocketLink(conn net.Conn) SocketLink { return SocketLink{conn: conn, file: rawio.Wrap(conn)} }
 
 // Begin does nothing, because the agent's first frame tells the Channel of a new session.
 func (SocketLink) Begin() {}
 
 // Next is part of Link.
 func (l SocketLink) Next(ctx context.Context, buf []byte) (int, error) {
-	defer interruptAtEnd(ctx, l.Conn.SetReadDeadline)()
-	return l.Conn.Read(buf)
+	defer interruptAtEnd(ctx, l.conn.SetReadDeadline)()
+	return l.file.Read(buf)
 }
 
 // Deliver is part of Link.
 func (l SocketLink) Deliver(ctx context.Context, body []byte) error {
-	defer interruptAtEnd(ctx, l.Conn.SetWriteDeadline)()
-	_, err := l.Conn.Write(body)
+	defer interruptAtEnd(ctx, l.conn.SetWriteDeadline)()
+	_, err := l.file.Write(body)
 	return err
 }
 

@@ -96,7 +96,7 @@ func (c *Config) jobLink() (link job.Link, required bool) {
 	case c.Job != nil:
 		return c.Job.start(), len(c.Job.Args) > 0
 	case c.JobSocket != nil:
-		return job.SocketLink{Conn: c.JobSocket}, c.RequireJob
+		return job.NewSocketLink(c.JobSocket), c.RequireJob
 	}
 	return nil, false
 }

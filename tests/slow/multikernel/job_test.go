@@ -30,8 +30,8 @@ func (c *child) sendJob(cfg job.Config) *job.Host {
 	host := job.NewHost(cfg)
 	ctx, stop := context.WithCancel(context.Background())
 	var forwarding sync.WaitGroup
-	forwarding.Go(func() { _ = job.Forward(ctx, host, job.SocketLink{Conn: conn}) })
-	forwarding.Go(func() { _ = job.Forward(ctx, job.SocketLink{Conn: conn}, host) })
+	forwarding.Go(func() { _ = job.Forward(ctx, host, job.NewSocketLink(conn)) })
+	forwarding.Go(func() { _ = job.Forward(ctx, job.NewSocketLink(conn), host) })
 	c.t.Cleanup(func() {
 		stop()
 		forwarding.Wait()
