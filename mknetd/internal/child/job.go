@@ -81,9 +81,9 @@ func linkToShims(host *job.Host) (forShims *os.File, stop func(), _ error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var forwarding sync.WaitGroup
 	// The socket cannot fail while we hold both ends, and host reports a broken frame itself.
-	forwarding.Go(func() { _ = job.Forward(ctx, job.SocketLink{Conn: conn}, host) })
+	forwarding.Go(func() { _ = job.Forward(ctx, job.NewSocketLink(conn), host) })
 	forwarding.Go(func() {
-		for errors.Is(job.Forward(ctx, host, job.SocketLink{Conn: conn}), job.ErrProtocol) {
+		for errors.Is(job.Forward(ctx, host, job.NewSocketLink(conn)), job.ErrProtocol) {
 			continue // the shim must not wait for us
 		}
 	})
