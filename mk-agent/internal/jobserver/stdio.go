@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/job"
+	"mknet/internal/rawio"
 	"mknet/spec/fdpass"
 )
 
@@ -151,7 +152,7 @@ func (s *stdio) begin() {
 
 func (s *stdio) copyInput(to *os.File, from *job.Stream) {
 	defer from.Close()
-	readErr, writeErr := job.Copy(to, from)
+	readErr, writeErr := job.Copy(rawio.Wrap(to), from)
 	if to != s.master {
 		to.Close()
 	} else if readErr == nil && writeErr == nil {
@@ -162,7 +163,7 @@ func (s *stdio) copyInput(to *os.File, from *job.Stream) {
 // copyOutput closes from if the host has no reader any more, so that the job gets SIGPIPE or SIGHUP.
 func copyOutput(to *job.Stream, from *os.File) {
 	defer to.Close()
-	_, writeErr := job.Copy(to, from) // a terminal ends with EIO
+	_, writeErr := job.Copy(to, rawio.Wrap(from)) // a terminal ends with EIO
 	if writeErr != nil {
 		from.Close()
 	}
