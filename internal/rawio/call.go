@@ -29,7 +29,8 @@ func (c *Call) Init(transfer Transfer) {
 
 // Run makes the call through the Read or Write of a syscall.RawConn. Without wait, it can fail with EAGAIN.
 func (c *Call) Run(through func(func(uintptr) bool) error, b []byte, wait bool) (int, error) {
-	c.buf, c.wait = b, wait
+	c.buf = b
+	c.wait = wait
 	if err := through(c.do); err != nil {
 		return 0, err
 	}

@@ -39,7 +39,8 @@ func TestFileKeepsEachByte(t *testing.T) {
 		"no descriptor": func() (r, w io.ReadWriteCloser) { return net.Pipe() },
 	} {
 		r, w := open()
-		from, to := Wrap(r), Wrap(w)
+		from := Wrap(r)
+		to := Wrap(w)
 		if isRaw := from.raw != nil; isRaw != (name == "non-blocking") {
 			t.Fatalf("%s: raw calls: %t", name, isRaw)
 		}
