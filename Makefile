@@ -161,6 +161,9 @@ alerts: ## test deploy/alerts.yaml with promtool
 jobs: setup build ## run one table of jobs under run, run --child and child run --exec, on Linux 6.1 and the newest kernel
 	@tests/real/twokernel/make.sh $@
 
+child-workdays: setup build ## let two real children and their user work in one home, and look for lost data
+	@tests/real/twokernel/make.sh $@
+
 twokernel: setup build-demo ## run docs/child-kernels.md and the demo over AF_VSOCK; boot and clone a guest on a TAP
 	@tests/real/twokernel/make.sh $@
 
@@ -185,7 +188,7 @@ systemd: setup dist-amd64 ## try the package in a guest with systemd; SUITE=book
 
 ##@ Benchmarks; BENCH_OUT=DIR writes their results as JSON
 
-bench-job: setup build ## the start of run --child beside the same QEMU, and the streams of a job
+bench-job: setup build ## run --child beside the same QEMU and virtme-ng, and the streams of a job
 	@tests/bench/make.sh job
 
 bench-pump: setup build ## the packet pump and other programs

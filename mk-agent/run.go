@@ -261,7 +261,12 @@ func (r *runner) awaitHost(status int) error {
 			}
 		}
 	})
-	return r.network.jobs.End(ctx, jobserver.Ending{Status: status, Cause: r.cause})
+	return r.network.jobs.End(ctx, jobserver.Ending{
+		Status:      status,
+		Cause:       r.cause,
+		MemoryKills: machine.MemoryKills(),
+		MemoryBytes: machine.MemoryBytes(),
+	})
 }
 
 // abandoned reports whether the runtime has ended the shim and told the agent to stop.

@@ -23,7 +23,8 @@ type Command struct {
 
 // Files names the paths that the host changes too, so that the child must not cache them.
 type Files struct {
-	Tag      string `json:"tag,omitempty"` // of a second virtiofs device with the same root; empty if the first has no cache
+	// Tag names a second virtiofs device with the same root. It is empty if the first one has no cache.
+	Tag      string `json:"tag,omitempty"`
 	Writable []Text `json:"writable,omitempty"`
 }
 

@@ -13,7 +13,7 @@ import (
 
 // MemoryKills returns the number of processes that the kernel has killed because the machine's memory was full. It is 0
 // unless this process is the machine's init.
-func MemoryKills() int {
+func MemoryKills() uint64 {
 	if Role() != mounts.MachineInit {
 		return 0
 	}
@@ -23,7 +23,7 @@ func MemoryKills() int {
 	if _, err := fmt.Sscan(value, &kills); err != nil || kills == 0 {
 		return 0
 	}
-	return max(kills-cgroupKills(), 0)
+	return uint64(max(kills-cgroupKills(), 0))
 }
 
 // cgroupKills counts the kills at a container's own limit. Only the kernel's log tells them from the others.

@@ -118,8 +118,8 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// ModuleNodes does the part of udev that modules need. It makes the devices that load their module when they are opened,
-// such as /dev/loop-control, and opens /dev/fuse to all users.
+// ModuleNodes does the part of udev that modules need. It makes the devices that load their module when they are
+// opened, such as /dev/loop-control, and opens /dev/fuse to all users.
 func ModuleNodes() error {
 	var system unix.Utsname
 	_ = unix.Uname(&system) // it fails only for a wrong address

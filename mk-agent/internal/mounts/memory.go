@@ -54,7 +54,7 @@ func (m *Memory) Save() error {
 
 // copyToHost leaves the work to cp, which keeps the holes of a disk image, and hard links.
 func (m *Memory) copyToHost() (err error) {
-	const namesPerCall = 256 // far below the limit of execve(2)
+	const namesPerCall = 256                                      // far below the limit of execve(2)
 	_ = filepath.WalkDir(descriptorPath(m.own)+"/", makeOrdinary) // cp reports the errors
 	names, err := m.names()
 	names = slices.DeleteFunc(names, func(name string) bool { return slices.Contains(m.fixed, name) })

@@ -49,6 +49,8 @@ type Config struct {
 
 	BootTimeout time.Duration // from the machine's start to the first session; 0 is no limit
 	Messages    io.Writer     // must not wait for a reader; see shutdown.Queue
+	// HasMemoryFlag says that the user sets the child's memory by --memory, and not in a launcher.
+	HasMemoryFlag bool
 	// CleanupFailed is called beside the warning if the Machine has left something behind. It may be nil.
 	CleanupFailed func(error)
 	// UnseenConsole gets the end of a hidden console after a signal or CutPower, when no message shows it. It may be nil.
@@ -157,6 +159,7 @@ func (b *boot) outcome(cut, err error, lastWords string) (int, error) {
 		if b.result.Cause != "" {
 			b.say("has failed: %s", b.result.Cause)
 		}
+		b.sayMemoryKills(*b.result)
 		return b.result.Status, nil
 	}
 	if b.exitStatus != nil && b.Job == nil { // of an older agent
@@ -194,6 +197,7 @@ func (b *boot) outcome(cut, err error, lastWords string) (int, error) {
 		if lastWords != "" {
 			fmt.Fprintln(b.Messages, lastWords[1:])
 		}
+		b.sayMemoryPanic(lastWords)
 		return exitstatus.Crashed, nil
 	case b.shutDown:
 		b.say("has shut down: %s", text)

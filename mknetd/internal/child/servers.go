@@ -53,7 +53,7 @@ func addServers(t template, cfg LauncherConfig) (filled template, warnings []str
 	return filled, warnings, err
 }
 
-// addFileServers serves the writable paths without a cache. If the launcher has only one device, that holds for all paths.
+// addFileServers serves the writable paths without a cache. With only one device, that holds for all paths.
 func addFileServers(cfg LauncherConfig, hasTwoDevices bool) (warnings []string, _ error) {
 	cached, err := preset.FileServer()
 	if err != nil {

@@ -30,10 +30,11 @@ const childMode = endpoint.Multikernel
 // childJob is one `mknetd child run` in its supervisor, or one `mknetd run --child` in root's process.
 type childJob struct {
 	job
-	options *childOptions
-	who     *caller.Caller
-	catch   func() chan os.Signal // begins to catch the signals for the child
-	reaper  *child.Reaper
+	options  *childOptions
+	who      *caller.Caller
+	catch    func() chan os.Signal // begins to catch the signals for the child
+	reaper   *child.Reaper
+	isPreset bool // it is a `run --child`
 
 	command *jobs.Command    // nil without --exec
 	sandbox *sandbox.Command // nil without --strict
@@ -264,17 +265,18 @@ func (j *childJob) boot(
 	}
 
 	outcome.Status, err = child.Run(child.Config{
-		Endpoint:    j.endpoint,
-		Machine:     j.machine,
-		Reaper:      j.reaper,
-		Client:      c,
-		Socket:      j.socket,
-		Shim:        j.shim,
-		Job:         sent,
-		Signals:     signals,
-		Shutdown:    j.Shutdown,
-		BootTimeout: j.options.bootTimeout,
-		Messages:    j.Stderr,
+		Endpoint:      j.endpoint,
+		Machine:       j.machine,
+		Reaper:        j.reaper,
+		Client:        c,
+		Socket:        j.socket,
+		Shim:          j.shim,
+		Job:           sent,
+		HasMemoryFlag: j.isPreset,
+		Signals:       signals,
+		Shutdown:      j.Shutdown,
+		BootTimeout:   j.options.bootTimeout,
+		Messages:      j.Stderr,
 	})
 	j.keepLastMessages()
 	if sent != nil {

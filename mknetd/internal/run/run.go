@@ -82,7 +82,8 @@ func (f *runFlags) registerAll(cmd *cobra.Command) {
 	flags.StringVar(&f.caller, callerFlag, "", "")
 	cmd.Flag(callerFlag).Hidden = true
 	flags.StringVarP(&f.user, "user", "u", "",
-		"run as USER or UID[:GID] (default: you, also under sudo; nobody if you are root)")
+		"run as USER or UID[:GID] (default: you, also under sudo; nobody if you are root); "+
+			"with --child, root is root only in the child")
 	flags.StringVar(&f.name, "name", "",
 		"name of the endpoint, for other commands (default: run- and random letters)")
 	flags.StringVar(&f.pool, "pool", "", "pool that gives the address (default: that of pods)")

@@ -177,9 +177,10 @@ func (f *runFlags) runInChild(
 			jobFlags: &options.jobFlags,
 			open:     openerFor(who),
 		},
-		options: options,
-		who:     who,
-		catch:   func() chan os.Signal { return routeSignals(signals) },
+		options:  options,
+		isPreset: true,
+		who:      who,
+		catch:    func() chan os.Signal { return routeSignals(signals) },
 	}
 	defer signals.Route(nil)
 	status, err := j.execute(cmd)

@@ -110,7 +110,8 @@ func TestStrictFilterCoversEachABI(t *testing.T) {
 
 func TestFilterOnHighDescriptors(t *testing.T) {
 	const statx, workingDir = 332, 1<<64 + unix.AT_FDCWD
-	want := verdictChecker(t, "x86_64", "amd64", unix.AUDIT_ARCH_X86_64, []rule{{call: "statx", asks: true, atLeast: 1008}})
+	high := []rule{{call: "statx", asks: true, atLeast: 1008}}
+	want := verdictChecker(t, "x86_64", "amd64", unix.AUDIT_ARCH_X86_64, high)
 	for fd, passes := range map[uint64]bool{0: true, 1007: true, 1008: false, 1<<31 - 1: false, workingDir: true} {
 		want(passes, statx, fd)
 	}

@@ -25,8 +25,8 @@ const (
 // maxDatabaseWarnings spares the user a line for each database of a test suite.
 const maxDatabaseWarnings = 3
 
-// databases gives an SQLite database in WAL mode to one kernel at a time, and warns of write-ahead logs. A child's locks
-// stay in its kernel. So a mere reader on one side would delete the log that the other side still writes.
+// databases gives an SQLite database in WAL mode to one kernel at a time, and warns of write-ahead logs. A child's
+// locks stay in its kernel. So a mere reader on one side would delete the log that the other side still writes.
 type databases struct {
 	shared []string
 

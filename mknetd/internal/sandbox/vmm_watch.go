@@ -75,7 +75,7 @@ func (w *serverWatch) markExhausted() {
 	}
 }
 
-// result returns an error if the job's status cannot be trusted. Many programs take an unreadable file for a missing one.
+// result returns an error if the job's status cannot be trusted. Many programs skip a file that they cannot read.
 func (w *serverWatch) result() error {
 	if !w.isExhausted.Load() {
 		return nil

@@ -19,11 +19,11 @@ type Job struct {
 	Slow  bool // its reader pauses for longer than each time limit of the agent
 }
 
-// Prelude comes before each script. await gives up only with the test. without_note drops the first line of
-// stderr if that says that the child is emulated.
+// Prelude comes before each script. await gives up only with the test. without_note drops the first lines of
+// stderr if they say that the child is emulated, or must cache files.
 const Prelude = `export ODD=$'a b\n\xff'; umask 027
 await() { until eval "$1"; do sleep 0.1; done 2> /dev/null; }
-without_note() { LC_ALL=C sed '1{/^mknetd: note: the child is emulated/d}'; }
+without_note() { LC_ALL=C sed -E '1,2{/^mknetd: (note: the child is emulated|warning: with this virtiofsd)/d}'; }
 `
 
 // ExecWords is a bash function for a script `job`. It sets flags, and command to the value for --exec.

@@ -180,7 +180,7 @@ job --kernel cut -- true 2>&1 | grep -o 'is cut short'`,
 		},
 		{
 			"one line says that the child is emulated",
-			`job -- echo result 2> err; wc -l < err; grep -c 'is emulated.*/dev/kvm' err
+			`job -- echo result 2> err; grep -vc 'with this virtiofsd' err; grep -c 'is emulated.*/dev/kvm' err
 job --print-command -- true 2>&1 > /dev/null | wc -l`,
 			"result\n1\n1\n0",
 		},

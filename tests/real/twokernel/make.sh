@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# The steps of `make twokernel`, `jobs`, `kernels-child`, `kernels`, `strict-short` and `strict`.
+# The steps of `make twokernel`, `jobs`, `child-workdays`, `kernels-child`, `kernels`, `strict-short` and `strict`.
 #
 # usage: make.sh TARGET
 . "$(dirname "$0")/../../lab/rig.sh"
 here=tests/real/twokernel
 read -ra kernels <<<"${KERNELS:-6.1 6.12 newest}"
-job_tests='^Test(JobsUnder|JobsOnTwoCPUs|FaultsOfAJob|SandboxOfAChild|CommandOnTheConsole)'
+job_tests='^Test(JobsUnder|JobsOnTwoCPUs|FaultsOfAJob|SandboxOfAChild|CommandOnTheConsole|Stops|Files|RootOf|MemoryOfAJob)'
 
 # Each test has a virtual machine, which needs a core.
 in_guests() { go_test -tags twokernel -parallel "$(nproc)" -timeout 2h "./$here" "$@"; }
@@ -31,14 +31,26 @@ twokernel() {
 
 job_table() {
 	scripts/child-tools.sh 6.1 newest
+	scripts/setup.sh $here/job-packages.txt
 	for kernel in 6.1 newest; do in_guests -run "$job_tests" -images kernels/$kernel; done
 }
 
+# workdays takes the kernel that Debian has beside this machine's virtiofsd.
+workdays() {
+	local kernel=6.1
+	scripts/child-tools.sh
+	[ ! -x /usr/libexec/virtiofsd ] || kernel=6.12
+	scripts/child-tools.sh $kernel
+	go_test -tags twokernel -timeout 2h -run TestChildrenLoseNoWork ./tests/node/cli -child-kernel $kernel -patience 30m
+}
+
 children() {
+	scripts/setup.sh $here/job-packages.txt
 	for kernel in "${kernels[@]}"; do
 		[ "$kernel" != minimal ] || continue # it has no virtiofs
 		scripts/child-tools.sh "$kernel"
-		in_guests -run 'TestStartAChild|TestJobsUnderRunChild|TestCheckOfThePreset' -few-jobs -images "kernels/$kernel"
+		in_guests -run 'TestStartAChild|TestJobsUnderRunChild|TestCheckOfThePreset|TestFilesOfJob|TestRootOf' \
+			-few-jobs -images "kernels/$kernel"
 	done
 }
 
@@ -74,6 +86,7 @@ strict) strict ;;
 strict-short) strict_tests 6.1 -test.run 'TestRunOnADesktop/strict.*(sockets|hiding)' ;;
 twokernel) twokernel ;;
 jobs) job_table ;;
+child-workdays) workdays ;;
 kernels-child) children ;;
 kernels) hosts ;;
 esac

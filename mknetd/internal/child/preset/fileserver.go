@@ -19,8 +19,8 @@ const qemuFileServer = "/usr/lib/qemu/virtiofsd"
 // reservedFiles are the descriptors that virtiofsd keeps from its guest since release 1.13.2.
 const reservedFiles = 610
 
-// FileServer returns a virtiofsd that serves the root of its sandbox, and does no confining of its own. The child caches
-// names and attributes for a second. The next longer choice is a day, which would hide the user's edits and upgrades.
+// FileServer returns a virtiofsd that serves the root of its sandbox, and does no confining of its own. The child
+// caches names and attributes for a second. The next longer choice is a day, which would hide edits and upgrades.
 //
 // It passes no locks. QEMU's server could, but then fails each lock that would wait, also between the job's processes.
 func FileServer() (sandbox.Server, error) {

@@ -22,7 +22,7 @@ nft flush ruleset
 busybox timeout 3 busybox wget -qO- http://203.0.113.8/unlisted
 mkdir /run/raw
 mount --bind / /run/raw # without the child's own mounts, so with the /proc of the sandbox
-grep -q qemu /run/raw/proc/[0-9]*/cmdline && echo sees the sandbox
+readlink /run/raw/proc/[0-9]*/exe | grep -q qemu && echo sees the sandbox
 for project in "$PWD" "/run/raw$PWD"; do # by each file server
 	cd "$project" || exit
 	umount hidden .git/hooks
