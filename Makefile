@@ -98,7 +98,7 @@ race-node: build-tests $(if $(filter test-slow,$(RACE_TESTS)),build-slow-tests) 
 faults: build-tests ## plant faults in a copy of the source, and demand that a test notices each; ONLY=TEXT picks some
 	@go run ./tests/slow/faults -only '$(ONLY)'
 
-sweep: build-tests ## restart mknetd for each crash point, failing netlink request, changed key, step of encryption and bug that child check must find
+sweep: build-tests ## restart mknetd for each crash point, failing netlink request, changed key, step of encryption and bug that child check must find; stop jobs in each way
 	@tests/run.sh sweep
 
 crash: build-tests ## kill the programs at every crash point; with CHURN=10000 or 1h at random

@@ -147,7 +147,7 @@ print(os.waitstatus_to_exitcode(os.wait()[1]))'; cat got`,
 		Name: "words, variables, user, directory and time",
 		Script: `job -- sh -c 'printf "%s|" "$@" "$ODD" $(id -u) "$PWD" > /dev/stdout; date +%s > time' - '' "it's" $'\xfe $x' |
 	cmp - <(printf "%s|" '' "it's" $'\xfe $x' "$ODD" 65534 "$PWD") && echo equal
-echo $(( $(date +%s) - $(cat time) < 600 && $(cat time) <= $(date +%s) ))`,
+echo $(( $(date +%s) - $(cat time) < 600 && $(cat time) <= $(date +%s) + 1 ))`, // a child's clock is slightly ahead
 		Want: "equal\n1",
 	},
 	{

@@ -40,6 +40,8 @@ func TestJobsOfTheManual(t *testing.T) {
 	}
 	h.start(block("Example: run a command in a child"))
 	h.wait(0, "1000\n", "the page of the site")
+	h.start(block("Be root in the child"))
+	h.wait(0, "uid=0(root)")
 	h.start(block("Send a job"))
 	h.wait(0)
 	h.do("seq 1000 | cmp - <(zcat numbers.gz)")
