@@ -36,9 +36,14 @@ func UseHost(h HostFiles) (all []*Memory, err error) {
 	defer func() { err = errors.Join(err, unix.Unmount(hostStage, unix.MNT_DETACH), os.Remove(hostStage)) }()
 	inMemory := []string{"/dev/shm"}
 	if h.ForRoot {
-		tmp, _ := filepath.EvalSymlinks("/tmp") // the host has made it
+		if err := ownRun(); err != nil {
+			return nil, err
+		}
+	}
+	tmp, _ := filepath.EvalSymlinks("/tmp") // the host has made it
+	if h.ForRoot && !slices.Contains(h.Writable, tmp) {
 		inMemory = append(inMemory, tmp)
-		if err := errors.Join(ownRun(), new(graft).shadow(tmp)); err != nil {
+		if err := new(graft).shadow(tmp); err != nil {
 			return nil, err
 		}
 	}
@@ -85,9 +90,8 @@ func bindWritable(path string) error {
 		return err
 	case exists(path):
 		return bind(hostStage+path, path, nil)
-	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return err
+	case !exists(filepath.Dir(path)): // as in /dev/shm; files beside the path must reach the host too
+		return bindWritable(filepath.Dir(path))
 	}
 	return mirrorEntry(hostStage+path, path, info, bind)
 }

@@ -120,7 +120,7 @@ func (c Command) runVMM(parent parent) (int, error) {
 	if err := c.indexModules(); err != nil {
 		return exitstatus.Failed, err
 	}
-	watch := watchServers(c.VMM.Servers, c.VMM.shared)
+	watch := c.watchServers()
 	servers, err := c.startServers()
 	if err != nil {
 		return exitstatus.Failed, err

@@ -7,69 +7,82 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/sandbox/fspath"
 )
 
-// The users of an SQLite database in WAL mode share an index in a mapped file, and hold a read lock on one byte of it.
-// A program that finds no such lock cuts the index short, and builds it again. A program that finds a write lock
-// gives up. See https://sqlite.org/walformat.html.
+// Each user of an SQLite database in WAL mode holds a read lock on the shared bytes of the database. The first one cuts
+// the index short, and the last one deletes the index and the log. See https://sqlite.org/walformat.html.
 const (
 	indexSuffix     = "-shm"
-	indexLockByte   = 128
+	logSuffix       = "-wal"
 	emptyIndexBytes = 3
+	firstSharedByte = 1<<30 + 2
+	sharedBytes     = 510
 )
 
-// maxDatabaseWarnings spares the user a line for each database of a test suite.
-const maxDatabaseWarnings = 3
+const (
+	// releasePeriod is the longest time for which a database stays locked after the job has closed it.
+	releasePeriod = 200 * time.Millisecond
+	// maxDatabaseWarnings spares the user a line for each database of a test suite.
+	maxDatabaseWarnings = 3
+)
 
 // databases gives an SQLite database in WAL mode to one kernel at a time, and warns of write-ahead logs. A child's
 // locks stay in its kernel. So a mere reader on one side would delete the log that the other side still writes.
 type databases struct {
 	shared []string
+	user   *syscall.Credential
 
-	mu      sync.Mutex
-	indexes map[fspath.Inode]int // descriptors with our lock
-	warned  []string
+	mu             sync.Mutex
+	locked         map[fspath.Inode]*os.File
+	uses, refusals fewWarnings
+}
+
+// fewWarnings has the warnings of one kind that the user has got.
+type fewWarnings []string
+
+func (w *fewWarnings) add(text string) {
+	if len(*w) < maxDatabaseWarnings && !slices.Contains(*w, text) {
+		*w = append(*w, text)
+		warn(text)
+	}
 }
 
 // check looks at a call by which a file server cuts or syncs a file. An error refuses the call.
 func (d *databases) check(c *call) error {
-	cutsIndex := c.name() == "ftruncate" && c.args[1] <= emptyIndexBytes
+	const reason = "because two kernels cannot share a write-ahead log"
+	opensIndex := c.name() == "ftruncate" && c.args[1] == emptyIndexBytes
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	fd, err := c.takeDescriptor()
-	if err != nil {
-		if cutsIndex && c.args[1] == emptyIndexBytes {
-			d.warnOnce("the job seems to use a database with a write-ahead log, and root may not trace processes here. " +
-				"If a program outside opens it, rows can get lost")
-		}
-		return nil
+	path, err := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", c.thread, int32(c.args[0])))
+	if errors.Is(err, os.ErrPermission) && opensIndex {
+		d.uses.add("the job seems to use a database with a write-ahead log, and root may not trace processes here. " +
+			"If a program outside opens it, rows can get lost")
 	}
-	defer unix.Close(fd)
-	path, _ := os.Readlink(fmt.Sprint("/proc/self/fd/", fd)) // it fails only for a path that is too long for a database
 	database, found := databaseOf(path)
 	if !found || !fspath.WithinAny(path, d.shared) {
 		return nil
 	}
-	if cutsIndex && strings.HasSuffix(path, indexSuffix) {
-		err = d.lockIndex(fd)
+	if path == database+indexSuffix || path == database+logSuffix {
+		err := d.lock(database)
+		hasLostLog := opensIndex && !fspath.Exists(database+logSuffix) // SQLite has opened that before the index
+		if errors.Is(err, unix.EAGAIN) || hasLostLog {
+			d.refusals.add(fmt.Sprintf("the job cannot use the database %q beside a program outside, %s", database, reason))
+			return unix.EBUSY
+		}
 	}
-	if errors.Is(err, unix.EAGAIN) {
-		d.warnOnce(fmt.Sprintf("the job cannot use the database %q while a program outside has it open, "+
-			"because two kernels cannot share a write-ahead log", database))
-		return unix.EBUSY
-	}
-	d.warnOnce(fmt.Sprintf("the job uses the database %q. Do not open it outside meanwhile, "+
-		"because two kernels cannot share a write-ahead log", database))
+	d.uses.add(fmt.Sprintf("the job uses the database %q. Do not open it outside meanwhile, %s", database, reason))
 	return nil
 }
 
 // databaseOf returns the database that a log or an index belongs to. It knows SQLite, DuckDB and PostgreSQL.
 func databaseOf(path string) (database string, found bool) {
-	for _, suffix := range []string{indexSuffix, "-wal", ".wal"} {
+	for _, suffix := range []string{indexSuffix, logSuffix, ".wal"} {
 		if database, found := strings.CutSuffix(path, suffix); found {
 			return database, fspath.Exists(database)
 		}
@@ -78,33 +91,58 @@ func databaseOf(path string) (database string, found bool) {
 	return database, found
 }
 
-// lockIndex keeps other kernels from an index until the job ends. The last program that closes the database deletes
-// that file, and so frees the database earlier.
-func (d *databases) lockIndex(fd int) error {
-	id, _ := inodeOf(fd)
-	if _, isOurs := d.indexes[id]; isOurs {
-		return nil
-	}
-	for old, held := range d.indexes {
-		if _, isLinked := inodeOf(held); !isLinked {
-			_ = unix.Close(held) // we have written nothing
-			delete(d.indexes, old)
-		}
-	}
-	lock := unix.Flock_t{Type: unix.F_WRLCK, Start: indexLockByte, Len: 1}
-	if err := unix.FcntlFlock(uintptr(fd), unix.F_OFD_SETLK, &lock); err != nil {
+// lock keeps other kernels from a database while it has a log. It returns EAGAIN if one of them uses the database.
+func (d *databases) lock(database string) error {
+	file, err := d.open(database)
+	if err != nil {
 		return err
 	}
-	held, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
-	if err == nil {
-		d.indexes[id] = held
+	lock := unix.Flock_t{Type: unix.F_WRLCK, Start: firstSharedByte, Len: sharedBytes}
+	err = unix.FcntlFlock(file.Fd(), unix.F_OFD_SETLK, &lock)
+	if err != nil {
+		// The refused program keeps the log open, and may try again. So the other side must not delete that log.
+		lock.Type = unix.F_RDLCK
+		_ = unix.FcntlFlock(file.Fd(), unix.F_OFD_SETLK, &lock) // it fails beside another child
 	}
 	return err
 }
 
-func (d *databases) warnOnce(text string) {
-	if len(d.warned) < maxDatabaseWarnings && !slices.Contains(d.warned, text) {
-		d.warned = append(d.warned, text)
-		warn(text)
+// open returns the file for our lock on a database.
+func (d *databases) open(database string) (file *os.File, err error) {
+	var s unix.Stat_t
+	if unix.Lstat(database, &s) != nil || s.Mode&unix.S_IFMT != unix.S_IFREG {
+		return nil, os.ErrNotExist
+	}
+	id := fspath.Inode{Device: s.Dev, Number: s.Ino}
+	if known := d.locked[id]; known != nil {
+		return known, nil
+	}
+	err = asUser(d.user, func() (err error) {
+		file, err = fspath.Open(unix.AT_FDCWD, database, unix.O_RDWR|unix.O_NONBLOCK)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if len(d.locked) == 0 {
+		time.AfterFunc(releasePeriod, d.releaseClosed)
+	}
+	d.locked[id] = file
+	return file, nil
+}
+
+// releaseClosed unlocks the databases that have no log any more. It repeats itself while others are locked.
+func (d *databases) releaseClosed() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for id, file := range d.locked {
+		path, _ := os.Readlink(fspath.Of(file)) // the job may have renamed or deleted it
+		if !fspath.Exists(path + logSuffix) {
+			file.Close()
+			delete(d.locked, id)
+		}
+	}
+	if len(d.locked) > 0 {
+		time.AfterFunc(releasePeriod, d.releaseClosed)
 	}
 }

@@ -49,7 +49,7 @@ func (f *files) showModules() error {
 		if err := f.addDirectory(m.place()); err != nil {
 			return err
 		}
-		if err := bindAlone(source, m.place()); err != nil {
+		if err := bindModules(source, m.place()); err != nil {
 			return err
 		}
 	}
@@ -68,6 +68,20 @@ func (f *files) showModules() error {
 	index := f.mirrors[len(f.mirrors)-1].own
 	m.index = fspath.Of(index)
 	return errors.Join(os.Chown(m.index, 0, 0), os.Chmod(m.index, 0o755))
+}
+
+// bindModules mounts only a directory of modules, because another job can lead their path to any place.
+func bindModules(source, target string) error {
+	tree, err := cloneTree(source, 0)
+	if err != nil {
+		return err
+	}
+	isThere := func(name string) bool { return fspath.Exists(fspath.Of(tree) + "/" + name) }
+	if !slices.ContainsFunc(depmodInputs, isThere) {
+		tree.Close()
+		return fmt.Errorf("%q has no file %s", source, depmodInputs[0])
+	}
+	return attach(tree, target)
 }
 
 // addDirectory makes an empty directory in the read-only files of the host.

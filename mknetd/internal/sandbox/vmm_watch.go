@@ -2,6 +2,7 @@ package sandbox
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"sync/atomic"
 
@@ -20,18 +21,19 @@ var (
 )
 
 // serverWatch learns of trouble that the file servers do not report. A filter shows it a few of their system calls,
-// so it polls nothing, and misses no short event.
+// so it misses no short event.
 type serverWatch struct {
 	openFiles   uint64 // the limit of each server
 	isExhausted atomic.Bool
 	databases   databases
 }
 
-// watchServers watches the later children of this thread. shared are the paths that they share with the host.
-func watchServers(servers []Server, shared []string) *serverWatch {
+// watchServers watches the later children of this thread.
+func (c Command) watchServers() *serverWatch {
+	servers := c.VMM.Servers
 	w := &serverWatch{
 		openFiles: raiseOpenFiles(),
-		databases: databases{shared: shared, indexes: map[fspath.Inode]int{}},
+		databases: databases{shared: c.VMM.shared, user: &c.User, locked: map[fspath.Inode]*os.File{}},
 	}
 	if len(servers) == 0 {
 		return w

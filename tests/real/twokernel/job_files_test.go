@@ -24,13 +24,13 @@ names: (False, True, True)
 lost commits: [] True
 `
 	wholeDatabases = `a mapped file arrives: True
-the host reads the job's database: fails
+the host reads the job's database: database is locked
 a second writer in the job: 0
-after its close: [1, 2]
+after its close: [1, 2, 3]
 the job reads the host's database: fails
 the host's log stays: True
 after its close: [(1,), (2,)]
-status and rows: 0 [1, 2, 3]
+status and rows: 0 [1, 2, 3, 4]
 `
 	databaseWarnings = `job uses the database jobs.db
 job cannot use the database hosts.db

@@ -67,30 +67,34 @@ def mapped_file():
     print("a mapped file arrives:", Path("mapped").read_bytes() == b"x" * size)
 
 
-def rows(path):
+def rows(database, patience=600):
+    database.execute(f"pragma busy_timeout={patience * 1000}")
     try:
-        with closing(sqlite3.connect(path, timeout=0)) as database:
-            return [x for (x,) in database.execute("select x from t")]
-    except sqlite3.Error:
-        return "fails"
+        return [x for (x,) in database.execute("select x from t")]
+    except sqlite3.Error as error:
+        return error
 
 
 def databases():
+    """The refused connections stay open, as those of a viewer or a pool do."""
     ask(f"(first := sqlite3.connect('jobs.db')).executescript({WAL!r})")
-    print("the host reads the job's database:", rows("jobs.db"))
-    second = "import sqlite3; sqlite3.connect('jobs.db').executescript('insert into t values(2)')"
-    print("a second writer in the job:", ask(f"os.spawnl(os.P_WAIT, sys.executable, sys.executable, '-Sc', {second!r})"))
-    ask("first.close()")
-    print("after its close:", rows("jobs.db"))
-    ask("(again := sqlite3.connect('jobs.db')).executescript('insert into t values(3)')")
+    with closing(sqlite3.connect("jobs.db")) as viewer:
+        print("the host reads the job's database:", rows(viewer, patience=0))
+        second = "import sqlite3; sqlite3.connect('jobs.db').executescript('insert into t values(2)')"
+        print("a second writer in the job:", ask(f"os.spawnl(0, sys.executable, sys.executable, '-Sc', {second!r})"))
+        ask("first.close(), (c := sqlite3.connect('jobs.db')).executescript('insert into t values(3)'), c.close()")
+        print("after its close:", rows(viewer))
+    ask("(again := sqlite3.connect('jobs.db')).executescript('insert into t values(4)')")
 
     with closing(sqlite3.connect("hosts.db")) as hosts:
         hosts.executescript(WAL)
-        print("the job reads the host's database:", ask("(c := sqlite3.connect('hosts.db')).execute('select x from t')"))
-        ask("c.close()")
-        hosts.executescript("insert into t values(2)")
+        ask("(closed := sqlite3.connect('hosts.db')), (kept := sqlite3.connect('hosts.db'))")
+        print("the job reads the host's database:", ask("closed.execute('select x from t')"))
+        ask("closed.close(), kept.execute('select x from t')")
         print("the host's log stays:", os.path.exists("hosts.db-wal"))
-    print("after its close:", ask("sqlite3.connect('hosts.db').execute('select x from t').fetchall()"))
+    with closing(sqlite3.connect("hosts.db")) as hosts:
+        hosts.executescript("insert into t values(2)")
+    print("after its close:", ask("kept.execute('select x from t').fetchall()"))
 
 
 job = subprocess.Popen(
@@ -104,4 +108,4 @@ if sys.argv[1] == "fresh":
 mapped_file()
 databases()
 ask("os._exit(0)")
-print("status and rows:", job.wait(), rows("jobs.db"))
+print("status and rows:", job.wait(), rows(sqlite3.connect("jobs.db")))
