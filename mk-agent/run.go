@@ -149,7 +149,8 @@ type runner struct {
 	isJob   bool  // it came from the host
 	cause   error // why it has not run, or has lost data; the host gets this
 
-	inMemory []*mounts.Memory // directories of the job
+	inMemory  []*mounts.Memory // directories of the job
+	lostFiles error            // see saveFiles
 }
 
 // wait handles events until the agent must end. ended is true if the command has a status.
@@ -214,6 +215,7 @@ func (r *runner) cleanUp() {
 		return
 	}
 	r.supervisor.EndLeftovers()
+	r.lostFiles = r.saveFiles() // before each wait for a peer, which a power cut may end
 	r.network.jobs.Release()
 	if !r.network.agent.Gateway().IsValid() {
 		return // it was never online
@@ -226,10 +228,10 @@ func (r *runner) cleanUp() {
 // report tells the host the command's status, and returns it. The host may stop the machine at once.
 func (r *runner) report(status int) int {
 	r.log.Info("command ended", "status", status)
-	if err := r.saveFiles(); err != nil {
-		r.log.Error("files are not complete", "err", err)
+	if r.lostFiles != nil {
+		r.log.Error("files are not complete", "err", r.lostFiles)
 		status = cmp.Or(status, statusFailed)
-		r.cause = cmp.Or(r.cause, err)
+		r.cause = cmp.Or(r.cause, r.lostFiles)
 	}
 	complete := machine.Flush()
 	if !complete && !r.isJob && machine.Role() == mounts.MachineInit { // the rest ends with the power

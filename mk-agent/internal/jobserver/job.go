@@ -95,7 +95,11 @@ func (s *Server) Release() {
 		return
 	}
 	j.stdio.releaseTerminal()
-	j.localhost.drain()
+	limit := drainTime
+	if s.wasSignalled.Load() {
+		limit = stallTime
+	}
+	j.localhost.drain(limit)
 	if j.denials != nil {
 		j.denials.close()
 	}

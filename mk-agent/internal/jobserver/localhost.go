@@ -22,6 +22,7 @@ const (
 	// maxRefused is more than a report shows.
 	maxRefused = 256
 	// The clients of published ports get drainTime to read the last reply of a job, or stallTime if none reads.
+	// stallTime also holds after a signal, because the host soon cuts the power.
 	drainTime = 30 * time.Second
 	stallTime = 5 * time.Second
 )
@@ -138,11 +139,11 @@ func (s countedStream) Write(b []byte) (int, error) {
 }
 
 // drain waits for the bytes that a job has left in its sockets.
-func (l *localhost) drain() {
+func (l *localhost) drain(limit time.Duration) {
 	l.relay.Close()
 	began := time.Now()
 	progress := began
-	for l.clients.Load() > 0 && time.Since(progress) < stallTime && time.Since(began) < drainTime {
+	for l.clients.Load() > 0 && time.Since(progress) < stallTime && time.Since(began) < limit {
 		before := l.sentBytes.Load()
 		time.Sleep(10 * time.Millisecond)
 		if l.sentBytes.Load() > before {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"mknet/internal/job"
@@ -41,8 +42,9 @@ func (c Call) Answer(err error) {
 type Server struct {
 	Calls chan Call
 
-	channel *job.Channel
-	log     *slog.Logger
+	channel      *job.Channel
+	log          *slog.Logger
+	wasSignalled atomic.Bool
 
 	mu   sync.Mutex
 	host *job.Peer // the last host that started a job
@@ -101,6 +103,7 @@ func (s *Server) serveHost(ctx context.Context, host *job.Peer) error {
 			streams = map[job.Kind]*job.Stream{}
 			s.pass(ctx, call)
 		case job.Signal:
+			s.wasSignalled.Store(true)
 			s.pass(ctx, call)
 		default:
 			requests.Go(func() { s.answer(ctx, req, stream) })

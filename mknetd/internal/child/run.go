@@ -89,6 +89,7 @@ func runBoot(ctx context.Context, cfg Config) (int, error) {
 		return 0, err
 	}
 	defer id.tokenDir.Close()
+	cfg.Shutdown = cmp.Or(cfg.Shutdown, new(shutdown.Request))
 	b := &boot{Config: cfg, id: id}
 	if cfg.Job != nil {
 		b.host = cfg.Job.Host
@@ -110,6 +111,7 @@ func runBoot(ctx context.Context, cfg Config) (int, error) {
 		b.result = nil
 		b.exitStatus = nil
 	}
+	b.explainResult()
 	if errors.Is(stopErr, sandbox.ErrReported) {
 		return exitstatus.Failed, outputErr
 	}
@@ -119,9 +121,20 @@ func runBoot(ctx context.Context, cfg Config) (int, error) {
 	return b.outcome(cut, err, lastWords)
 }
 
+// explainResult passes on what the agent has said of the command's end.
+func (b *boot) explainResult() {
+	if b.result == nil {
+		return
+	}
+	if b.result.Cause != "" {
+		b.say("has failed: %s", b.result.Cause)
+	}
+	b.sayMemoryKills(*b.result)
+}
+
 // unbind removes the binding that a killed shim has left. If that fails, the next BIND or DEL says why.
 func (b *boot) unbind(ctx context.Context) {
-	ctx, done := cmp.Or(b.Shutdown, new(shutdown.Request)).LimitCall(context.WithoutCancel(ctx))
+	ctx, done := b.Shutdown.LimitCall(context.WithoutCancel(ctx))
 	defer done()
 	_ = b.Client.Unbind(ctx, b.Endpoint.Generation, api.UnbindRequest{Sandbox: b.id.sandbox})
 }
@@ -156,10 +169,6 @@ func (c Config) warnOfCleanup(err error) {
 // outcome returns the status of a boot that is over. cut is nil unless the power was cut.
 func (b *boot) outcome(cut, err error, lastWords string) (int, error) {
 	if b.result != nil {
-		if b.result.Cause != "" {
-			b.say("has failed: %s", b.result.Cause)
-		}
-		b.sayMemoryKills(*b.result)
 		return b.result.Status, nil
 	}
 	if b.exitStatus != nil && b.Job == nil { // of an older agent
@@ -168,7 +177,7 @@ func (b *boot) outcome(cut, err error, lastWords string) (int, error) {
 	if why, ok := errors.AsType[cutError](cut); ok {
 		b.say("%s, so its power was cut", why)
 	}
-	if stop := b.Signals.Stop(); stop != 0 {
+	if stop := cmp.Or(b.Signals.Stop(), b.Shutdown.Signal()); stop != 0 {
 		if b.UnseenConsole != nil && lastWords != "" {
 			fmt.Fprintln(b.UnseenConsole, lastWords[1:])
 		}

@@ -2,9 +2,11 @@ package run
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -195,7 +197,12 @@ func (j *runJob) finish(ctx context.Context, outcome report.Job) (int, error) {
 	}
 	defer c.Close()
 	defer j.deleteEndpoint(ctx, c)
-	return j.reportOutcome(ctx, c, outcome)
+	status, err := j.reportOutcome(ctx, c, outcome)
+	failed, ok := errors.AsType[*os.PathError](err)
+	if ok && failed.Path == os.Stdout.Name() && errors.Is(err, syscall.EPIPE) {
+		return exitstatus.OfSignal(syscall.SIGPIPE), nil // as any program before `| head`
+	}
+	return status, err
 }
 
 // explainFailure names a likely cause in the user's flags.

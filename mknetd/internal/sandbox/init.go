@@ -133,7 +133,9 @@ func (c Command) runCommand(parent parent) (status int, err error) {
 		p.passSignals(parent.messages, parent.direct)
 		killAll() // the parent has ended
 	}()
-	return p.wait(), nil
+	status = p.wait()
+	initShutdown.ForgetSurvived()
+	return status, nil
 }
 
 // confineThread limits what the children of this thread can do.

@@ -29,12 +29,12 @@ const (
 
 // lifeline is the parent's end of a second socket to the first process. It works at each stage of that process:
 //
-//   - The parent ends its direction at a shutdown, or by its own death. The first process still does all its work on
-//     files, but no longer waits for the reader of its messages.
+//   - The parent sends a byte for each signal of a shutdown, and its death counts as one. The first process still does
+//     all its work on files, but no longer waits for the reader of its messages.
 //   - The first process sends one byte when that work is done.
 type lifeline struct {
 	socket  *os.File
-	unwatch func() bool
+	request *shutdown.Request
 }
 
 // startWithLifeline starts a first process, and gives it the lifeline behind its control socket. Close the lifeline.
@@ -49,11 +49,12 @@ func startWithLifeline(first *exec.Cmd, start func(*exec.Cmd) error, request *sh
 		outer.Close()
 		return nil, err
 	}
-	unwatch := request.AfterFunc(func() {
-		shutDownSocket(outer, unix.SHUT_WR)
+	send := func(fd int) error { return unix.Send(fd, []byte{0}, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL) }
+	request.Relay(func() {
+		_ = fdpass.Control(outer, send)        // a full socket has said enough
 		_ = first.Process.Signal(unix.SIGCONT) // it may have ended
 	})
-	return &lifeline{socket: outer, unwatch: unwatch}, nil
+	return &lifeline{socket: outer, request: request}, nil
 }
 
 func shutDownSocket(socket *os.File, how int) {
@@ -73,7 +74,7 @@ func (l *lifeline) result() error {
 }
 
 func (l *lifeline) close() {
-	l.unwatch()
+	l.request.Relay(nil)
 	l.socket.Close()
 }
 
@@ -85,9 +86,11 @@ func holdLifeline(fd int) (finish func(error)) {
 		// A paused process would miss the death of its parent. The request needs a thread of its own, because the
 		// kernel forgets it if the thread acts as another user (commit_creds, kernel/cred.c).
 		_ = unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGCONT), 0, 0, 0) // it fails only for a wrong signal
-		_, _ = socket.Read(make([]byte, 1))                                   // the parent sends nothing
-		initShutdown.Record(unix.SIGTERM)
-		select {} // the command can outlive a signal, so keep the thread
+		var err error
+		for err == nil {
+			_, err = socket.Read(make([]byte, 1))
+			initShutdown.Record(unix.SIGTERM)
+		}
 	})
 	return func(err error) {
 		word := initSucceeded

@@ -177,6 +177,7 @@ func (e *Sandbox) Run(signals *Signals) (int, error) {
 func (e *Sandbox) wait(request *shutdown.Request) error {
 	// Its exit can take long, because an unmount writes to the disk. After an error, Wait still does the work.
 	_ = unix.Waitid(unix.P_PID, e.init.Process.Pid, new(unix.Siginfo), unix.WEXITED|unix.WNOWAIT, nil)
+	request.ForgetSurvived()
 	return request.Await(e.init.Wait)
 }
 

@@ -150,6 +150,7 @@ func (c *Caller) serveRoot(sudo *sudoProcess, conn *net.UnixConn, h handover, si
 	abandoned := make(chan struct{})
 	go func() {
 		readStatus(conn, reported)
+		request.ForgetSurvived()
 		// Root's process has ended. If sudo relays its output (use_pty), sudo can still wait for the reader.
 		if request.Await(sudo.wait) != nil {
 			close(abandoned)

@@ -25,6 +25,9 @@ const (
 	laterCallPatience = time.Second
 )
 
+// survivalTime tells a signal that has ended a command from one that it has only handled, such as SIGHUP for a reload.
+const survivalTime = 30 * time.Second
+
 // Signals ask for the end of a job.
 var Signals = []os.Signal{syscall.SIGTERM, syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT}
 
@@ -36,11 +39,17 @@ type Request struct {
 	signal syscall.Signal
 	made   context.Context // ends with the first signal
 	cancel context.CancelFunc
+	last   time.Time // of the latest signal
+	relay  func()
 }
 
 func (r *Request) context() context.Context {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	return r.contextLocked()
+}
+
+func (r *Request) contextLocked() context.Context {
 	if r.made == nil {
 		r.made, r.cancel = context.WithCancel(context.Background())
 	}
@@ -52,12 +61,35 @@ func (r *Request) Record(s os.Signal) {
 	if !slices.Contains(Signals, s) {
 		return
 	}
-	made := r.context()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if made.Err() == nil {
+	r.last = time.Now()
+	if r.contextLocked().Err() == nil {
 		r.signal = s.(syscall.Signal)
 		r.cancel()
+	}
+	if r.relay != nil {
+		r.relay()
+	}
+}
+
+// Relay calls f for each further signal, and at once if the request is made. f must not wait. nil ends the calls.
+func (r *Request) Relay(f func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.relay = f
+	if f != nil && r.signal != 0 {
+		f()
+	}
+}
+
+// ForgetSurvived withdraws the request if its signals came long ago. Call it when a local command has ended.
+func (r *Request) ForgetSurvived() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.signal != 0 && time.Since(r.last) > survivalTime {
+		r.signal = 0
+		r.made = nil
 	}
 }
 
