@@ -230,8 +230,9 @@ dist: dist-amd64 dist-arm64 ## archives and Debian packages for amd64 and arm64,
 vulncheck: ## look for known vulnerabilities in the code that the programs call; needs the internet
 	go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./mk-cni ./mknetd ./mk-agent ./shim
 
-lint-ci: ## check the workflow for GitHub Actions; needs micromamba
+lint-ci: ## check the workflow for GitHub Actions, and the tests in Python; needs micromamba
 	dir=$$(scripts/conda.sh actionlint=1.7.12); "$$dir/actionlint"
+	dir=$$(scripts/conda.sh ruff=0.16.9); "$$dir/ruff" check --no-cache --select E,F,B --line-length 120 tests
 
 conformance: setup build reference ## check mk-cni, ptp and bridge against CNI 1.1.0; writes spec/conformance.md
 	@tests/slow/conformance/make.sh

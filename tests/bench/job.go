@@ -68,7 +68,7 @@ func benchJob(o options) (figures report.Figures, err error) {
 	defer shell.Kill()
 	s := &jobShell{shell: shell}
 	s.seconds(jobFunctions)
-	s.seconds("prepare && prepare_qemu && prepare_git")
+	s.seconds("prepare_site && prepare && prepare_qemu && prepare_git")
 	if o.wants("virtme-ng") {
 		s.seconds("prepare_virtme")
 	}
@@ -90,6 +90,8 @@ func benchJob(o options) (figures report.Figures, err error) {
 		"child.start/qemu":      {AtMost: true, Bound: 1.1},
 		"child.start/virtme-ng": {AtMost: true, Bound: 1},
 		"child.git/virtme-ng":   {AtMost: true, Bound: 1},
+		"child.in-of-tcp":       {Bound: 0.8},
+		"child.out-of-tcp":      {Bound: 0.8},
 	})
 	return figures, nil
 }
@@ -112,6 +114,7 @@ func reportJob(figures *report.Figures, rounds report.Rounds, part string, varia
 	for _, measure := range measures {
 		for _, variant := range variants {
 			figures.PrintRange(rounds, variant+"."+measure, unit)
+			figures.PrintRange(rounds, variant+"."+measure+"-of-tcp", "x")
 		}
 		for _, other := range []string{"qemu", "virtme-ng", "older"} {
 			figures.PrintRange(rounds, "child."+measure+"/"+other, "x")
@@ -150,5 +153,13 @@ func (s *jobShell) sample(part, variant string) report.Sample {
 	start := s.seconds(job + " true")
 	in := s.seconds(fmt.Sprintf("head -c %.0fMB /dev/zero | %s sh -c 'exec cat > /dev/null'", mb, job))
 	out := s.seconds(fmt.Sprintf("%s head -c %.0fMB /dev/zero | cat > /dev/null", job, mb))
-	return report.Sample{"in": mb / (in - start), "out": mb / (out - start)}
+	tcpStart := s.seconds("over_tcp " + job + " 0 true")
+	tcpIn := s.seconds(fmt.Sprintf("over_tcp %s %.0fMB 'cat > /dev/null'", job, mb))
+	tcpOut := s.seconds(fmt.Sprintf("over_tcp %s 0 'head -c %.0fMB /dev/zero'", job, mb))
+	return report.Sample{
+		"in":         mb / (in - start),
+		"out":        mb / (out - start),
+		"in-of-tcp":  (tcpIn - tcpStart) / (in - start),
+		"out-of-tcp": (tcpOut - tcpStart) / (out - start),
+	}
 }

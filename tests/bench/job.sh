@@ -12,13 +12,13 @@ must_print() {
 	[[ $output == *"$1"* ]]
 }
 
-in_child() { mknetd run --child --kernel "$kernel" --user bench -- "$@"; }
+in_child() { mknetd run --child --kernel "$kernel" --user bench ${ALLOW:+--allow "$ALLOW"} -- "$@"; }
 
 in_older() { PATH=/mnt/older:$PATH in_child "$@"; }
 
 # A namespace plays the child, over a Unix socket. That shows the cost of mknet without that of the emulation.
 in_namespace() {
-	mknetd child run job --agent unix:///run/job.sock --exec "${*@Q}" -- unshare --net bash -c \
+	mknetd child run job --agent unix:///run/job.sock ${ALLOW:+--allow "$ALLOW"} --exec "${*@Q}" -- unshare --net bash -c \
 		'echo "$0" > /run/cmdline; exec mk-agent run --cmdline /run/cmdline --state-dir "$(mktemp -d -p /run)" --resolv-conf none' '{cmdline}'
 }
 
@@ -67,6 +67,17 @@ prepare() {
 	mknetd names &> /run/names.log &
 	in_child true
 }
+
+# prepare_site starts a peer behind the host's NAT. It reads a size, sends that many zeros, and then takes all input.
+prepare_site() {
+	ip netns add site && ip link add up0 up type veth peer name down0 netns site &&
+		ip addr add 203.0.113.1/24 dev up0 && ip route add default via 203.0.113.7 &&
+		ip -n site addr add 203.0.113.7/24 dev down0 && ip -n site link set down0 up || return
+	ip netns exec site socat TCP-LISTEN:9,fork SYSTEM:'read size; head -c $size /dev/zero; [ $size != 0 ] || cat > /dev/null',nofork &
+}
+
+# over_tcp VARIANT SIZE SCRIPT runs a job that has a connection to that peer as its input and output.
+over_tcp() { ALLOW=203.0.113.7:9 "$1" bash -ec "exec <> /dev/tcp/203.0.113.7/9 >&0; echo $2; exec $3"; }
 
 # prepare_virtme gives the kernel the layout of an installed one. The first run also compiles the Python modules.
 prepare_virtme() {
