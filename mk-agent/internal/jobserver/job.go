@@ -96,7 +96,7 @@ func (s *Server) Release() {
 	}
 	j.stdio.releaseTerminal()
 	limit := drainTime
-	if s.wasSignalled.Load() {
+	if s.isStopping.Load() {
 		limit = stallTime
 	}
 	j.localhost.drain(limit)

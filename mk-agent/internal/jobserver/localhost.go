@@ -22,7 +22,7 @@ const (
 	// maxRefused is more than a report shows.
 	maxRefused = 256
 	// The clients of published ports get drainTime to read the last reply of a job, or stallTime if none reads.
-	// stallTime also holds after a signal, because the host soon cuts the power.
+	// stallTime also holds after one of stopSignals.
 	drainTime = 30 * time.Second
 	stallTime = 5 * time.Second
 )

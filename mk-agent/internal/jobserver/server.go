@@ -6,14 +6,19 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"mknet/internal/job"
 )
 
 var errNoJob = errors.New("the child has no job")
+
+// stopSignals are those after which the host soon cuts the power.
+var stopSignals = []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT}
 
 // Call is a request for the main loop: job.Start or job.Signal. Answer it once.
 type Call struct {
@@ -42,9 +47,9 @@ func (c Call) Answer(err error) {
 type Server struct {
 	Calls chan Call
 
-	channel      *job.Channel
-	log          *slog.Logger
-	wasSignalled atomic.Bool
+	channel    *job.Channel
+	log        *slog.Logger
+	isStopping atomic.Bool
 
 	mu   sync.Mutex
 	host *job.Peer // the last host that started a job
@@ -103,7 +108,9 @@ func (s *Server) serveHost(ctx context.Context, host *job.Peer) error {
 			streams = map[job.Kind]*job.Stream{}
 			s.pass(ctx, call)
 		case job.Signal:
-			s.wasSignalled.Store(true)
+			if slices.Contains(stopSignals, syscall.Signal(req.Signal)) {
+				s.isStopping.Store(true)
+			}
 			s.pass(ctx, call)
 		default:
 			requests.Go(func() { s.answer(ctx, req, stream) })

@@ -6,6 +6,7 @@ import (
 
 	"mknet/internal/job"
 	"mknet/mknetd/internal/sandbox"
+	"mknet/mknetd/internal/system/shutdown"
 )
 
 // endedSandbox is a launcher in a sandbox with a given result. tests/node/child causes each result in a real one.
@@ -36,6 +37,7 @@ func TestFailedSandboxFailsTheRun(t *testing.T) {
 		} {
 			b.wasOnline = true
 			b.Config = Config{
+				Shutdown: new(shutdown.Request),
 				Machine:  endedSandbox{&Launcher{process: &process{}}, first.err},
 				Job:      &Job{},
 				Signals:  &Signals{},

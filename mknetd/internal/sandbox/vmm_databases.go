@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -26,6 +27,8 @@ const (
 )
 
 const (
+	// deletedSuffix ends the path of a deleted file in /proc.
+	deletedSuffix = " (deleted)"
 	// releasePeriod is the longest time for which a database stays locked after the job has closed it.
 	releasePeriod = 200 * time.Millisecond
 	// maxDatabaseWarnings spares the user a line for each database of a test suite.
@@ -59,7 +62,11 @@ func (d *databases) check(c *call) error {
 	opensIndex := c.name() == "ftruncate" && c.args[1] == emptyIndexBytes
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	path, err := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", c.thread, int32(c.args[0])))
+	link := fmt.Sprintf("/proc/%d/fd/%d", c.thread, int32(c.args[0]))
+	path, err := os.Readlink(link)
+	if opensIndex {
+		path = strings.TrimSuffix(path, deletedSuffix)
+	}
 	if errors.Is(err, os.ErrPermission) && opensIndex {
 		d.uses.add("the job seems to use a database with a write-ahead log, and root may not trace processes here. " +
 			"If a program outside opens it, rows can get lost")
@@ -70,14 +77,35 @@ func (d *databases) check(c *call) error {
 	}
 	if path == database+indexSuffix || path == database+logSuffix {
 		err := d.lock(database)
-		hasLostLog := opensIndex && !fspath.Exists(database+logSuffix) // SQLite has opened that before the index
-		if errors.Is(err, unix.EAGAIN) || hasLostLog {
+		if errors.Is(err, unix.EAGAIN) || opensIndex && hasDeletedFiles(link, database) {
 			d.refusals.add(fmt.Sprintf("the job cannot use the database %q beside a program outside, %s", database, reason))
 			return unix.EBUSY
 		}
 	}
 	d.uses.add(fmt.Sprintf("the job uses the database %q. Do not open it outside meanwhile, %s", database, reason))
 	return nil
+}
+
+// hasDeletedFiles reports whether a program outside has deleted the log or the index that a server has open. SQLite
+// opens both before we can lock the database. index is the server's descriptor in /proc.
+func hasDeletedFiles(index, database string) bool {
+	if path, _ := os.Readlink(index); strings.HasSuffix(path, deletedSuffix) {
+		return true
+	}
+	hasDeletedLog := false
+	links, _ := filepath.Glob(filepath.Dir(index) + "/*") // the pattern is valid
+	for _, link := range links {
+		path, _ := os.Readlink(link) // the server may have closed it
+		switch path {
+		case database + deletedSuffix: // the job has replaced the whole database, and has left a connection open
+			return false
+		case database + logSuffix + deletedSuffix:
+			info, err := os.Lstat(link)
+			isOpen := err == nil && info.Mode().Perm() != 0 // else it is an O_PATH, for the child's cache
+			hasDeletedLog = hasDeletedLog || isOpen
+		}
+	}
+	return hasDeletedLog
 }
 
 // databaseOf returns the database that a log or an index belongs to. It knows SQLite, DuckDB and PostgreSQL.
@@ -91,7 +119,7 @@ func databaseOf(path string) (database string, found bool) {
 	return database, found
 }
 
-// lock keeps other kernels from a database while it has a log. It returns EAGAIN if one of them uses the database.
+// lock keeps other kernels from a database while its log is open. It returns EAGAIN if one of them uses the database.
 func (d *databases) lock(database string) error {
 	file, err := d.open(database)
 	if err != nil {
@@ -131,18 +159,32 @@ func (d *databases) open(database string) (file *os.File, err error) {
 	return file, nil
 }
 
-// releaseClosed unlocks the databases that have no log any more. It repeats itself while others are locked.
+// releaseClosed unlocks the databases that have no open log. It repeats itself while others are locked.
 func (d *databases) releaseClosed() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for id, file := range d.locked {
-		path, _ := os.Readlink(fspath.Of(file)) // the job may have renamed or deleted it
-		if !fspath.Exists(path + logSuffix) {
-			file.Close()
-			delete(d.locked, id)
+	_ = asUser(d.user, func() error { // after an error, the next round tries again
+		for id, file := range d.locked {
+			path, _ := os.Readlink(fspath.Of(file)) // the job may have renamed or deleted it
+			if !mayHaveWriter(path + logSuffix) {
+				file.Close()
+				delete(d.locked, id)
+			}
 		}
-	}
+		return nil
+	})
 	if len(d.locked) > 0 {
 		time.AfterFunc(releasePeriod, d.releaseClosed)
 	}
+}
+
+// mayHaveWriter asks for a lease, which the kernel refuses if a file is open for writing.
+func mayHaveWriter(path string) bool {
+	file, err := fspath.Open(unix.AT_FDCWD, path, unix.O_RDONLY|unix.O_NONBLOCK)
+	if err != nil {
+		return !errors.Is(err, os.ErrNotExist)
+	}
+	defer file.Close()
+	_, err = unix.FcntlInt(file.Fd(), unix.F_SETLEASE, unix.F_RDLCK)
+	return err != nil
 }

@@ -30,11 +30,15 @@ after its close: [1, 2, 3]
 the job reads the host's database: fails
 the host's log stays: True
 after its close: [(1,), (2,)]
+after a reader that leaves its log: [1, 2]
+with a deleted log: fails
+a replaced database: 1
 status and rows: 0 [1, 2, 3, 4]
 `
 	databaseWarnings = `job uses the database jobs.db
 job cannot use the database hosts.db
-job uses the database hosts.db`
+job uses the database hosts.db
+job uses the database test.db`
 )
 
 // mustCache reports whether the child is Linux 6.1 behind the newer virtiofsd. That pair gets a warning instead.

@@ -97,6 +97,17 @@ def databases():
     print("after its close:", ask("kept.execute('select x from t').fetchall()"))
 
 
+def ends_of_connections():
+    ask("kept.close(), (c := sqlite3.connect('file:hosts.db?mode=ro', uri=True)).execute('select x from t').fetchall()")
+    ask("c.close()")
+    with closing(sqlite3.connect("hosts.db")) as hosts:
+        print("after a reader that leaves its log:", rows(hosts))
+        ask("(log := open('hosts.db-wal', 'r+b'))")  # as SQLite does, just before the host deletes that file
+    print("with a deleted log:", ask("sqlite3.connect('hosts.db').execute('select x from t')"))
+    ask(f"(leaked := sqlite3.connect('test.db')).executescript({WAL!r}), os.system('rm test.db*')")
+    print("a replaced database:", ask(f"sqlite3.connect('test.db').executescript({WAL!r}).connection.total_changes"))
+
+
 job = subprocess.Popen(
     sys.argv[2:] + ["/usr/bin/python3", "-Suc", JOB], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
 )
@@ -107,5 +118,6 @@ if sys.argv[1] == "fresh":
     fresh_files()
 mapped_file()
 databases()
+ends_of_connections()
 ask("os._exit(0)")
 print("status and rows:", job.wait(), rows(sqlite3.connect("jobs.db")))
