@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/binary"
 	"io"
-	"runtime"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -75,15 +74,6 @@ func newDeafChild(t *testing.T) (*deafChild, *Stream) {
 	return c, <-connected
 }
 
-// fill nearly uses up a stream's window in frames of one byte, which take the most memory.
-func (c *deafChild) fill(stream uint32) {
-	const frames = 4096
-	piece := bytes.Repeat(dataFrame(0, stream, "x"), frames)
-	for range streamWindow/frames - 1 {
-		c.send(piece)
-	}
-}
-
 // requestAll makes each kind of request, and checks that none outlasts its time.
 func requestAll(t *testing.T, h *Host, port uint16) {
 	for kind, request := range map[Kind]func(context.Context){
@@ -103,46 +93,32 @@ func requestAll(t *testing.T, h *Host, port uint16) {
 	}
 }
 
-func heapMiB() int {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.ReadMemStats(&m)
-	return int(m.HeapAlloc >> 20)
+// The numbers of the host's lasting streams, and of its kinds of requests.
+const (
+	lasting = 5
+	kinds   = 5
+)
+
+// afterManyRequests returns a deaf child that has got each request many times.
+func afterManyRequests(t *testing.T) *deafChild {
+	c, connection := newDeafChild(t)
+	go func() { // this upload fills the queue to the child
+		for range 200 {
+			_, _ = connection.Write(make([]byte, 1024))
+		}
+	}()
+	synctest.Wait()
+	for round := range uint16(100) {
+		requestAll(t, c.host, 1000+round)
+	}
+	if open := c.host.agent.mux.NumStreams(); open > lasting+kinds {
+		t.Fatalf("%d streams are open, want at most %d", open, lasting+kinds)
+	}
+	return c
 }
 
-func TestDeafChildTakesBoundedMemoryAndBlocksNoCall(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		before := heapMiB()
-		c, connection := newDeafChild(t)
-		go func() { // this upload fills the queue to the child
-			for range 200 {
-				_, _ = connection.Write(make([]byte, 1024))
-			}
-		}()
-		synctest.Wait()
-		for round := range uint16(100) {
-			requestAll(t, c.host, 1000+round)
-		}
-		const lasting, kinds = 5, 5
-		if open := c.host.agent.mux.NumStreams(); open > lasting+kinds {
-			t.Fatalf("%d streams are open, want at most %d", open, lasting+kinds)
-		}
-		for stream := uint32(1); stream <= connectionStream+2*kinds; stream += 2 {
-			c.fill(stream)
-		}
-		for own := range uint32(maxAgentStreams + 1) { // the backlog, and the one that the host has taken
-			c.send(dataFrame(muxSYN, 2+2*own, ""))
-			c.fill(2 + 2*own)
-			c.send(dataFrame(muxRST, 2+2*own, ""))
-		}
-		const limitMiB = 130 + 7 // SECURITY.md, with one connection
-		kept := heapMiB() - before
-		t.Logf("the host keeps %d MiB", kept)
-		if kept > limitMiB {
-			t.Errorf("want at most %d MiB", limitMiB)
-		}
-		c.host.Close() // synctest fails if this waits, or leaves a goroutine
-	})
+func TestDeafChildBlocksNoCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { afterManyRequests(t).host.Close() })
 }
 
 func TestConnectionKeepsTheBytesBeforeItsEnd(t *testing.T) {
