@@ -70,8 +70,8 @@ prepare() {
 
 # prepare_site starts a peer behind the host's NAT. It reads a size, sends that many zeros, and then takes all input.
 prepare_site() {
-	ip netns add site && ip link add up0 up type veth peer name down0 netns site &&
-		ip addr add 203.0.113.1/24 dev up0 && ip route add default via 203.0.113.7 &&
+	ip netns add site && ip link add site0 up type veth peer name down0 netns site &&
+		ip addr add 203.0.113.1/24 dev site0 && ip route replace default via 203.0.113.7 &&
 		ip -n site addr add 203.0.113.7/24 dev down0 && ip -n site link set down0 up || return
 	ip netns exec site socat TCP-LISTEN:9,fork SYSTEM:'read size; head -c $size /dev/zero; [ $size != 0 ] || cat > /dev/null',nofork &
 }
