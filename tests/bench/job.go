@@ -18,7 +18,7 @@ import (
 var jobFunctions string
 
 // jobParts is the default of -parts.
-const jobParts = "start,git,git-read-only,streams"
+const jobParts = "start,git,git-read-only,streams,idle"
 
 // jobCommands has the shell command of each variant, by the part. For streams, the job's words follow it.
 var jobCommands = map[string]map[string]string{
@@ -39,6 +39,7 @@ var jobCommands = map[string]map[string]string{
 		"older":     "git_status /mnt/project in_older",
 		"virtme-ng": "git_status /mnt/project in_virtme --",
 	},
+	"idle": {"child": "start_idle_job"},
 	"streams": {
 		"child":     "in_child",
 		"older":     "in_older",
@@ -76,6 +77,14 @@ func benchJob(o options) (figures report.Figures, err error) {
 		return nil, s.err
 	}
 	for _, part := range o.parts {
+		if part == "idle" {
+			more, err := s.watchIdleJob(o.idle)
+			if err != nil {
+				return figures, err
+			}
+			figures = append(figures, more...)
+			continue
+		}
 		variants := o.jobVariants(part)
 		rounds, err := o.measure(variants, func(variant string) (report.Sample, error) {
 			sample := s.sample(part, variant)

@@ -16,6 +16,20 @@ in_child() { mknetd run --child --kernel "$kernel" --user bench ${ALLOW:+--allow
 
 in_older() { PATH=/mnt/older:$PATH in_child "$@"; }
 
+# start_idle_job returns when a job sleeps in the repository.
+start_idle_job() {
+	mkfifo /run/idle
+	env -C /mnt/repository mknetd run --child --kernel "$kernel" --user bench -- sh -c 'echo; exec sleep 1d' > /run/idle &
+	idle_job=$!
+	exec {idle_output}< /run/idle
+	read -ru "$idle_output"
+}
+
+stop_idle_job() {
+	kill "$idle_job" || return
+	wait "$idle_job" || true # its status is that of the signal
+}
+
 # A namespace plays the child, over a Unix socket. That shows the cost of mknet without that of the emulation.
 in_namespace() {
 	mknetd child run job --agent unix:///run/job.sock ${ALLOW:+--allow "$ALLOW"} --exec "${*@Q}" -- unshare --net bash -c \

@@ -51,7 +51,7 @@ type options struct {
 	children int
 	kernel   string // for job: a directory in bin/kernels
 
-	// Only for node; idle also for children, and parts for job.
+	// Only for node; idle also for children and job, and parts for job.
 	parts  []string
 	size   int
 	idle   time.Duration
@@ -81,7 +81,7 @@ func main() {
 	fs.IntVar(&o.children, "children", 100, "children: how many")
 	fs.StringVar(&o.kernel, "kernel", "6.1", "job, vm: the guest's kernel, in bin/kernels")
 	fs.IntVar(&o.size, "size", 4096, "node: endpoints of a full node")
-	fs.DurationVar(&o.idle, "idle", 30*time.Second, "node, children: how long to watch the idle programs; the work of mknetd repeats every 30 s")
+	fs.DurationVar(&o.idle, "idle", 30*time.Second, "node, children, job: how long to watch the idle programs; the work of mknetd repeats every 30 s")
 	bin := fs.String("bin", "bin", "folder with the programs and plugins")
 	fs.StringVar(&o.older, "older", "", "pods, node, job: folder with another build, to measure beside this one")
 	run := map[string]func(options) (report.Figures, error){

@@ -14,7 +14,7 @@ job)
 	scripts/child-tools.sh 6.1
 	scripts/virtme-ng.sh
 	read -ra flags <<<"${BENCH_FLAGS:-}"
-	go run ./tests/bench job "${flags[@]}"
+	go run ./tests/bench job -idle 2m "${flags[@]}"
 	;;
 pump)
 	scripts/setup.sh tests/bench/packages.txt

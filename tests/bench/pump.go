@@ -62,7 +62,11 @@ func benchPump(o options) (figures report.Figures, err error) {
 		}
 	}
 	if len(names) > 0 {
-		fmt.Print("\n", pumpTables(o, figures))
+		fmt.Print("\n", pumpTables(o, figures), "\n")
+		for _, peer := range []string{"pasta", "pasta-65520", "gvisor-tap-vsock", "gvisor-4000"} {
+			figures.PrintRange(rounds, wholeWay+".tcp/"+peer, "x")
+		}
+		figures.PrintRange(rounds, wholeWaySealed+".tcp/wireguard-go", "x")
 	}
 	if o.wants(firstPacket) {
 		more, e := benchFirstPacket(o, bootsPerRound*o.rounds)

@@ -12,11 +12,16 @@ func (f *Figures) PrintRange(rounds Rounds, name, unit string) {
 	if !ok {
 		return
 	}
+	fmt.Printf("  %-30s %7.2f %s (%s)\n", name, median, unit, rounds.span(name))
+}
+
+// span returns the lowest and the highest value of a round as text. There must be a measurement.
+func (r Rounds) span(name string) string {
 	var values []float64
-	for one := range slices.Chunk(rounds, 1) {
+	for one := range slices.Chunk(r, 1) {
 		if value, ok := one.Value(name); ok {
 			values = append(values, value)
 		}
 	}
-	fmt.Printf("  %-30s %7.2f %s (%.2f to %.2f)\n", name, median, unit, slices.Min(values), slices.Max(values))
+	return fmt.Sprintf("%.2f to %.2f", slices.Min(values), slices.Max(values))
 }

@@ -121,7 +121,7 @@ func (f *Figures) Compare(rounds Rounds, title, base string, variants []string, 
 			}
 			if c.Compare && v != base {
 				if ratio, ok := f.Add(rounds, v+"."+c.Measure+"/"+base, "x"); ok {
-					text += fmt.Sprintf(" (%.3g)", ratio)
+					text += fmt.Sprintf(" (%.3g; %s)", ratio, rounds.span(v+"."+c.Measure+"/"+base))
 				}
 			}
 			fmt.Fprint(w, text, "\t")
