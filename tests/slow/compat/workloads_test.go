@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
@@ -50,7 +51,7 @@ func TestUpgradeOfWorkloadsWithCompiledLists(t *testing.T) {
 	upgradeWorkloads(t, lastWithCompiledLists)
 }
 
-// A release starts a runtime's child, one of child run, a job of run, and a container each of Docker and podman. They
+// A release starts a runtime's child, one of child run, jobs of run, and a container each of Docker and podman. They
 // lose no packet in the upgrade, and their lists hold. Then this build changes their lists, and removes them.
 func upgradeWorkloads(t *testing.T, release string) {
 	h := newInstalled(t, release)
@@ -61,12 +62,17 @@ func upgradeWorkloads(t *testing.T, release string) {
 		h.startContainer(t, "docker", 8080),
 		h.startContainer(t, "podman", 8081),
 	}
+	targets := slices.Clone(listTargets)
+	if release != lastWithCompiledLists {
+		all = append(all, h.startStrictJob(t))
+		targets = append(targets, "strict")
+	}
 	for _, w := range all {
 		h.editRights(t, w)
 	}
 	hasDenyCommand := release != lastWithCompiledLists
 	if hasDenyCommand {
-		for _, target := range listTargets {
+		for _, target := range targets {
 			netlab.Run(t, h.Daemon, "policy", "deny", target, laterDenied)
 		}
 	}
@@ -86,7 +92,7 @@ func upgradeWorkloads(t *testing.T, release string) {
 	})
 
 	t.Log("change the lists")
-	for _, target := range listTargets {
+	for _, target := range targets {
 		netlab.Run(t, h.Daemon, "policy", "allow", target, "new.test")
 		if target != "kid" {
 			netlab.Run(t, h.Daemon, "policy", "allow", target, deniedName)
