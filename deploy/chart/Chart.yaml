@@ -1,6 +1,6 @@
 apiVersion: v2
 name: mknet
 description: The network of pods and child kernels
-version: 0.7.0
-appVersion: "0.7"
+version: 0.8.0
+appVersion: "0.8"
 kubeVersion: ">= 1.30.0-0"
