@@ -2,7 +2,7 @@
 # Runs the tests of suites of tests/lab/suite. bin/SUITE.json gets the time and the output of each.
 #
 # usage: tests/run.sh SUITE[,SUITE] [DIRECTORY... [-- FLAG...]]    default: all directories
-#        SUITE is test, test-node, test-slow, sweep or attack
+#        SUITE is test, test-node, test-pages, test-slow, sweep, check-bugs or attack
 . "$(dirname "$0")/lab/rig.sh"
 suite=$1
 shift
@@ -23,9 +23,11 @@ belongs_to() { # SUITE DIRECTORY
 	test) ! has_marker "$2" 'Package\(' || has_marker "$2" 'Quick\(' ;;
 	test-node) has_marker "$2" 'Node\(|Package\(.*"test-node"' ;;
 	test-slow) has_marker "$2" 'Slow\(|Package\(.*"test-slow"' ;;
+	test-pages) grep -qF '.md"' "$2"/*_test.go ;;
+	check-bugs) has_marker "$2" 'Target\(t, "check-bugs"' ;;
 	sweep) has_marker "$2" 'Sweep\(' ;;
 	attack) has_marker "$2" 'Attack\(|Package\(.*"attack"' ;;
-	*) echo "run.sh: there is no suite $1; use test, test-node, test-slow, sweep or attack" >&2; exit 2 ;;
+	*) echo "run.sh: there is no suite $1; see the top of this script" >&2; exit 2 ;;
 	esac
 }
 
@@ -38,6 +40,11 @@ for package in $(go list -e -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPat
 		fi
 	done
 done
+
+case $suite in
+test) limit=6m ;;
+sweep | check-bugs | attack) limit=1h ;; # each of their many cases has a time limit of its own
+esac
 
 TIMEFORMAT='%R s, with %U s of CPU time in programs and %S s in the kernel'
 time suite_test "$suite" "$@" "${packages[@]}"

@@ -10,7 +10,7 @@ check_build
 why=$(why_no_private_host)
 if [[ -z $why && " ${TESTFLAGS:-}" == *" -run"* ]]; then # a named test can be of either target
 	make -s build-tests
-	MKNET_REQUIRE=all exec tests/run.sh test,test-node
+	MKNET_REQUIRE=all exec tests/run.sh test,test-node,test-pages
 fi
 [ "${CI:-false}" = false ] || MKNET_REQUIRE=all
 if [ -z "$why" ]; then
@@ -35,8 +35,9 @@ status=0
 tests/run.sh test || status=$?
 cat <<'END'
 make test has left these to other targets, which need root:
-  make test-node   each feature and failure of a whole node, the manual's pages, the installation
-  make test-slow   the long tests of data path, cluster, crashes and CNI conformance
+  make test-node   each feature and failure of a whole node, and the installation
+  make test-pages  the commands of the manual
+  make test-slow   the long tests of data path, cluster, floods and CNI conformance
   make help        lists the rest: upgrades, Docker, Kubernetes, other kernels
 END
 exit $status

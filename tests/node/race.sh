@@ -10,4 +10,5 @@ for other in bin/*; do
 	[ "$other" = bin/race ] || [ -e "bin/race/${other#bin/}" ] || ln -sf "../${other#bin/}" bin/race/
 done
 # mk-shim's seccomp filter refuses rseq, and glibc would then end the program.
+export TEST_LIMIT=${TEST_LIMIT:-25m}
 MKNET_PROGRAMS=bin/race GLIBC_TUNABLES=glibc.pthread.rseq=0 tests/run.sh "${RACE_TESTS:-test,test-node}" tests/node

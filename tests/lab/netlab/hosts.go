@@ -45,7 +45,8 @@ func choose() []string {
 }
 
 // spread runs each test in a new private host, several in parallel (`go test -parallel`).
-// It returns the exit status.
+// It returns the exit status. The timeout holds for each test. If one exceeds it, no further test starts, because the
+// same bug could hang them all.
 func spread(tests []string) int {
 	queue := make(chan string, len(tests))
 	for _, test := range tests {
@@ -53,23 +54,25 @@ func spread(tests []string) int {
 	}
 	close(queue)
 
-	start, timeout := time.Now(), testFlag[time.Duration]("test.timeout")
+	timeout := testFlag[time.Duration]("test.timeout")
 	status, verdict := 0, "PASS"
 	var printing sync.Mutex
 	var hosts sync.WaitGroup
 	for range testFlag[int]("test.parallel") {
 		hosts.Go(func() {
 			for test := range queue {
-				left := timeout
-				if timeout > 0 {
-					left = max(timeout-time.Since(start), time.Second)
-				}
+				start := time.Now()
 				// Its -run is not the user's.
-				out, ok := RunAlone(test, left, suite.Variable+"="+suite.Selected())
+				out, ok := RunAlone(test, timeout, suite.Variable+"="+suite.Selected())
 				printing.Lock() // do not mix the output of tests
 				_, _ = os.Stdout.Write(out)
 				if !ok {
 					status, verdict = 1, "FAIL"
+				}
+				if !ok && timeout > 0 && time.Since(start) >= timeout {
+					for waiting := range queue {
+						fmt.Printf("netlab: %s did not run, because %s hung\n", waiting, test)
+					}
 				}
 				printing.Unlock()
 			}

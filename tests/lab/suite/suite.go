@@ -120,6 +120,20 @@ func Sweep(t testing.TB) {
 	long(t, "sweep")
 }
 
+// Page moves a test to `make test-pages`. Use it if the test needs root and reads a page of the manual, because the
+// release gate repeats only that target for a changed page.
+func Page(t testing.TB) {
+	t.Helper()
+	Target(t, "test-pages")
+}
+
+// Target moves a test to a make target that has no marker of its own.
+func Target(t testing.TB, target string) {
+	t.Helper()
+	mustBeFirst(t)
+	long(t, target)
+}
+
 // Quick keeps a test in `make test`, although its Package has another target.
 func Quick(t testing.TB) {
 	t.Helper()

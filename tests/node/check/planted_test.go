@@ -69,7 +69,7 @@ func TestEachStepHasABugThatFitsTheSource(t *testing.T) {
 }
 
 func TestEachStepFindsItsBug(t *testing.T) {
-	suite.Sweep(t)
+	suite.Target(t, "check-bugs")
 	suite.Root(t)
 	programs := buildPlanted(t)
 	start := func(t *testing.T, b bug) *run {

@@ -33,7 +33,7 @@ docker)
 	;;
 walk)
 	[ -z "${RELEASE:-}" ] || tests/slow/compat/build.sh
-	engine_tests -v -timeout 4h -run "(?i)^TestWalkWith${ENGINE:-}" -seed "${SEED:-0}" -steps "${STEPS:-500}" -release "${RELEASE:-}"
+	limit=4h engine_tests -v -run "(?i)^TestWalkWith${ENGINE:-}" -seed "${SEED:-0}" -steps "${STEPS:-500}" -release "${RELEASE:-}"
 	;;
 callers)
 	scripts/setup.sh tests/real/callers/packages.txt

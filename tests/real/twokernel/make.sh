@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The steps of `make twokernel`, `jobs`, `child-workdays`, `kernels-child`, `kernels`, `strict-short` and `strict`.
+# The steps of `make twokernel`, `jobs`, `child-workdays`, `kernels-child`, `kernels-host`, `strict-short` and `strict`.
 #
 # usage: make.sh TARGET
 . "$(dirname "$0")/../../lab/rig.sh"
@@ -8,7 +8,7 @@ read -ra kernels <<<"${KERNELS:-6.1 6.12 newest}"
 job_tests='^Test(JobsUnder|JobsOnTwoCPUs|FaultsOfAJob|SandboxOfAChild|CommandOnTheConsole|Stops|Files|RootOf|MemoryOfAJob)'
 
 # Each test has a virtual machine, which needs a core.
-in_guests() { go_test -tags twokernel -parallel "$(nproc)" -timeout 2h "./$here" "$@"; }
+in_guests() { limit=1h go_test -tags twokernel -parallel "$(nproc)" "./$here" "$@"; }
 
 twokernel() {
 	scripts/child-tools.sh 6.1
@@ -23,16 +23,21 @@ twokernel() {
 	$here/dialler-image.sh bin bin/kernels/newest
 	in_guests -run 'TestHostsVsockListeners|TestOneLineOnVhostVsock' -images kernels/newest
 
-	for stage in kernels hvsock; do go_test -run TestChecks ./scripts/demo -stage $stage; done
+	for stage in kernels hvsock; do limit=40m go_test -run TestChecks ./scripts/demo -stage $stage; done
 	$here/guest-image.sh bin/twokernel
-	GUEST=$PWD/bin/twokernel go_test -tags twokernel -run 'TestQEMU|TestPages' ./tests/node/lifecycle ./tests/node/docs
+	GUEST=$PWD/bin/twokernel go_test -tags twokernel -run TestQEMU ./tests/node/lifecycle
+	GUEST=$PWD/bin/twokernel go_test -tags twokernel -run TestPages/micro-vms ./tests/node/docs
 	bin/tools/demo kernels
 }
 
 job_table() {
-	scripts/child-tools.sh 6.1 newest
+	local skip='^$'
 	scripts/setup.sh $here/job-packages.txt
-	for kernel in 6.1 newest; do in_guests -run "$job_tests" -images kernels/$kernel; done
+	for kernel in ${KERNELS:-6.1 newest}; do
+		scripts/child-tools.sh "$kernel"
+		in_guests -run "$job_tests" -skip "$skip" -images "kernels/$kernel"
+		skip='^TestJobsUnderRun$' # it boots no kernel, so once is enough
+	done
 }
 
 # workdays takes the kernel that Debian has beside this machine's virtiofsd.
@@ -41,7 +46,7 @@ workdays() {
 	scripts/child-tools.sh
 	[ ! -x /usr/libexec/virtiofsd ] || kernel=6.12
 	scripts/child-tools.sh $kernel
-	go_test -tags twokernel -timeout 2h -run TestChildrenLoseNoWork ./tests/node/cli -child-kernel $kernel -patience 30m
+	limit=1h go_test -tags twokernel -run TestChildrenLoseNoWork ./tests/node/cli -child-kernel $kernel -patience 30m
 }
 
 children() {
@@ -88,5 +93,5 @@ twokernel) twokernel ;;
 jobs) job_table ;;
 child-workdays) workdays ;;
 kernels-child) children ;;
-kernels) hosts ;;
+kernels-host) hosts ;;
 esac

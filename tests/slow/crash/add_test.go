@@ -24,18 +24,18 @@ import (
 // MKNET_CRASH_WALK=all mknetd dies at every visit of a point, else at one visit of each
 // point.
 func TestKilledDuringADD(t *testing.T) {
-	suite.Slow(t)
+	suite.Target(t, "crash")
 	killDuringADD(t, map[string]any{"mode": "veth"}, oneOfEach)
 }
 
 func TestKilledDuringADDOfAClone(t *testing.T) {
-	suite.Slow(t)
+	suite.Target(t, "crash")
 	guest := map[string]any{"address": "192.168.241.2/30", "gateway": "192.168.241.1", "mac": "06:00:00:00:00:02", "gatewayMAC": "06:00:00:00:00:01"}
 	killDuringADD(t, map[string]any{"mode": "tap", "guest": guest}, ofGuests)
 }
 
 func TestKilledDuringADDOfADevice(t *testing.T) {
-	suite.Slow(t)
+	suite.Target(t, "crash")
 	netlab.Run(t, "ip", "link", "add", "mk-web-0", "type", "veth")
 	t.Cleanup(func() { netlab.Run(t, "ip", "link", "del", "mk-web-0") })
 	killDuringADD(t, map[string]any{"mode": "netdev", "device": "mk-web-0"}, ofGuests)

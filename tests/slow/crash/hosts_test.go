@@ -27,6 +27,7 @@ const (
 func play(t *testing.T, dir string, parts [][]visit, hosts int) []outcome {
 	t.Helper()
 	all, limit := make([][]outcome, len(parts)), make(chan struct{}, hosts)
+	defer showProgress(dir, len(slices.Concat(parts...)))()
 	var work sync.WaitGroup
 	for i, part := range parts {
 		work.Go(func() {
@@ -106,6 +107,7 @@ func tidy(t *testing.T, n *node.Node) {
 func playOne(t *testing.T, n *node.Node, s story, v visit, path string) {
 	o := &outcome{Visit: v}
 	t.Run(strings.ReplaceAll(v.Step+"-"+v.Point, "/", ":"), func(t *testing.T) {
+		defer failIfHung(v)()
 		defer func() {
 			if t.Failed() && o.clean() {
 				o.fault(acknowledged, "a step failed, see the test's own words")

@@ -39,7 +39,7 @@ const defaultHosts = 2
 
 // TestEveryCrashPoint walks the points.
 func TestEveryCrashPoint(t *testing.T) {
-	suite.Sweep(t)
+	suite.Target(t, "crash")
 	if dir := os.Getenv(workEnv); dir != "" {
 		work(t, dir)
 		return
