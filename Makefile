@@ -14,7 +14,7 @@ export GOFLAGS := $(call go_env,GOFLAGS) $(OWN_GOFLAGS)
 
 # These targets run their programs on this machine, so Go's settings for other projects must not apply.
 # The compiler trades memory for time. A plain GOGC would also change the programs under test.
-NATIVE := demo test test-node test-slow
+NATIVE := demo test test-node test-pages test-slow
 $(NATIVE): export GOFLAGS := $(OWN_GOFLAGS) "-toolexec=env GOGC=400 GOMEMLIMIT=1GiB"
 $(NATIVE): export GOOS := linux
 $(NATIVE): export GOARCH := $(call go_env,GOHOSTARCH)
@@ -44,10 +44,13 @@ demo: ## run a job in a second kernel, and show the steps behind it; KVM=no emul
 test: ## run the tests beside the packages, the data path's guards, and one real pass through each part
 	@tests/test.sh
 
-test-node: build-tests ## test each feature and failure of a whole node, the manual's pages and the installation
+test-node: build-tests ## test each feature and failure of a whole node, and the installation
 	@tests/run.sh test-node
 
-test-slow: build-slow-tests ## run the tests that are marked as slow: datapath, cluster, crashes, conformance
+test-pages: build-tests ## run the manual's commands, and compare its links and tables with the code
+	@tests/run.sh test-pages
+
+test-slow: build-slow-tests ## run the tests that are marked as slow: datapath, cluster, floods, conformance
 	@tests/run.sh test-slow
 
 lint: setup ## check formatting, style, vet, staticcheck and imports
@@ -98,11 +101,20 @@ race-node: build-tests $(if $(filter test-slow,$(RACE_TESTS)),build-slow-tests) 
 faults: build-tests ## plant faults in a copy of the source, and demand that a test notices each; ONLY=TEXT picks some
 	@go run ./tests/slow/faults -only '$(ONLY)'
 
-sweep: build-tests ## restart mknetd for each crash point, failing netlink request, changed key, step of encryption and bug that child check must find; stop jobs in each way
+check-bugs: build-tests ## plant bugs in a copy of the source, and demand that mknetd child check finds each
+	@tests/run.sh check-bugs
+
+mutants: build-tests ## change a sample of the core's operators and constants, and list those that no test notices; SEED=7
+	@go run ./tests/slow/mutants -seed $(or $(SEED),1)
+
+sweep: build-tests ## restart mknetd for each failing netlink request, changed key and step of encryption; stop jobs in each way
 	@tests/run.sh sweep
 
-crash: build-tests ## kill the programs at every crash point; with CHURN=10000 or 1h at random
-	@tests/slow/crash/make.sh
+crash: build-tests ## kill the programs at every visit of every crash point; with CHURN=10000 or 1h at random
+	@tests/slow/crash/make.sh all
+
+crash-short: build-tests ## kill the programs once at each crash point
+	@tests/slow/crash/make.sh short
 
 compat: setup build build-crash reference ## upgrade a live node from each release, go back, and compare behaviour, flags, routes and Go API
 	@tests/slow/compat/make.sh
@@ -170,7 +182,9 @@ twokernel: setup build-demo ## run docs/child-kernels.md and the demo over AF_VS
 kernels-child: setup build ## boot each of Debian's kernels as a child, with a few jobs
 	@tests/real/twokernel/make.sh $@
 
-kernels: kernels-child build-demo ## run a pod, a guest and a child on Debian's kernels; KERNELS=minimal builds one without BTF
+kernels: kernels-child kernels-host ## both targets for Debian's kernels
+
+kernels-host: setup build-demo ## run a pod, a guest and a child on Debian's kernels; KERNELS=minimal builds one without BTF
 	@tests/real/twokernel/make.sh $@
 
 strict-short: setup build ## test the sockets and hidden files of run --strict on Linux 6.1
@@ -220,15 +234,16 @@ bench-cluster: setup build ## the memory and CPU of mknetd in a model of a large
 
 ##@ Releases and generated files
 
-release: ## make dist, if each part of CI has passed on this code; it names the others
+release: ## make dist, if each step of the gate has passed; it names the others
 	@.ci/status
+	@scripts/vulncheck.sh --if-online
 	$(MAKE) dist
 
 dist: dist-amd64 dist-arm64 ## archives and Debian packages for amd64 and arm64, with SHA256SUMS, in bin/dist
 	cd bin/dist && sha256sum *.tar.gz *.deb > SHA256SUMS
 
 vulncheck: ## look for known vulnerabilities in the code that the programs call; needs the internet
-	go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./mk-cni ./mknetd ./mk-agent ./shim
+	@scripts/vulncheck.sh
 
 lint-ci: ## check the workflow for GitHub Actions, and the tests in Python; needs micromamba
 	dir=$$(scripts/conda.sh actionlint=1.7.12); "$$dir/actionlint"

@@ -1,4 +1,4 @@
-# Runs each part of .ci/run as a job, and the README's two commands on the bare runner.
+# Runs each part of .ci/run as a job, and vulncheck and the README's two commands on the bare runner.
 # actionlint checks this file, but it has not run on GitHub.
 name: CI
 
@@ -23,9 +23,9 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [quick, slow, sweep, race, real]
+        part: [quick, slow, children, sandbox, sweep, race, real]
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     env:
       PART: ${{ matrix.part }}
     # The targets install Debian's packages. Tests make namespaces, load eBPF programs and mount
@@ -82,11 +82,29 @@ jobs:
           if grep emulate "$RUNNER_TEMP/demo.log"; then exit 1; fi
       - run: sudo env "PATH=$PATH" CI=true make test
 
-  nightly:
+  vulncheck:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache: false
+      - run: make vulncheck
+
+  scheduled:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [gate, nightly]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     env:
-      PART: nightly
+      PART: ${{ matrix.part }}
     container: *debian
     steps: *steps

@@ -58,7 +58,7 @@ func TestFirstCommandsOnOtherMachines(t *testing.T) {
 // The split of the suite must let no test run less often.
 func TestEachRunHasAllTestsOfThisKernel(t *testing.T) {
 	out, _ := run(t, ".ci/run")
-	for _, target := range []string{"demo", "fresh-demo", "test", "test-node", "test-slow"} {
+	for _, target := range []string{"demo", "fresh-demo", "test", "test-node", "test-pages", "test-slow"} {
 		if !strings.Contains(out, "target "+target+"\n") {
 			t.Errorf(".ci/run does not make %s:\n%s", target, out)
 		}
