@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
-	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -17,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/node/docs"
 )
 
 var codex = flag.String("codex", "", "directory into which npm has installed @openai/codex with --global --prefix")
@@ -68,11 +67,9 @@ func TestRecipeOfTheCodingAgent(t *testing.T) {
 	l := d.listenOutside(t, 80)
 	go func() { _ = http.Serve(l, api) }()
 
-	page, err := os.ReadFile("../../../docs/coding-agent.md")
-	netlab.Must(t, err)
-	recipe := regexp.MustCompile("(?s)```sh\n(mknetd run.*?)```").FindSubmatch(page)[1]
+	recipe := docs.NotRun(t, "../../../docs/run.md", "Confine a coding agent")[1] // after the installation
 	out := d.do(t, "cd project; export CODEX_API_KEY=my-key GH_TOKEN=SECRET; PATH=~/.local/bin:$PATH\n"+
-		strings.ReplaceAll(string(recipe), "api.openai.com",
+		strings.ReplaceAll(recipe, "api.openai.com",
 			"a.example.com:80")+"git log --format=%s; ls ~/.codex; cat ~/.profile")
 	netlab.Contains(t, out, "all done", "by the agent", "sessions")
 	api.mu.Lock()

@@ -7,7 +7,7 @@ namespace loud
 k -n denials create rolebinding edit --clusterrole edit --user tenant > /dev/null
 page() { "$here/page.sh" "$1" 's|^kubectl|& -n denials --as tenant|; s|IMAGE|mknet.test/tools:1|'; }
 denied() { page "See what was denied"; }
-page "Example: give a pod a list" > /dev/null
+page "Give a pod a list" > /dev/null
 page "Change the list" > /dev/null
 ip_of denials/box > /dev/null
 node=$(k -n denials get pod box -o 'jsonpath={.spec.nodeName}')

@@ -37,7 +37,7 @@ check "and no other pod" refused call slips/box "$two"
 
 resolvers patch -p '{"spec": {"template": {"spec": {"nodeSelector": {"no": "node"}}}}}'
 soon "a similar key gives an Event" "OPEN.*mknet.io/egress" told NotEnforced two
-page "Demand a list" > /dev/null
+page "Require an allow list" > /dev/null
 soon "an older pod hears of the demand" "OPEN.*require-list" told NotEnforced one
 check "the author of a Deployment too" "Warning.*refuses pods" tenant create deployment web --image mknet.test/tools:1
 soon "its pods are refused" "without a list" tenant get events --field-selector reason=FailedCreate

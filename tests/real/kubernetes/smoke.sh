@@ -35,9 +35,29 @@ soon "the same in IPv6" "^($a|$b) " on admin curl -gsSm 3 "[${address6[node2]}]:
 check "pod to the API server" "open" k exec "$a" -- sh -c 'nc -w 10 $KUBERNETES_SERVICE_HOST 443 < /dev/null && echo open'
 check "logs of a pod" "^ready$" k logs "$a"
 
-check "mknet answers questions" " dst ${address[node2]} " "$here/page.sh" "Find a fault" "s/POD/$a/; s/TO:PORT/$c:8080/; s/NODE/node1/"
+check "mknet answers questions" " dst ${address[node2]} " "$here/page.sh" "Troubleshoot" "s/POD/$a/; s/TO:PORT/$c:8080/; s/NODE/node1/"
 # "a" may reach "c", which is on the other node, and "b" may not.
-"$here/page.sh" "Documents of mknet" "s/shop-\*/$a/; s/web-\*/$c/" > /dev/null
+apply <<- END
+	apiVersion: mknet.internal/v1
+	kind: SecurityGroup
+	metadata: {name: shop}
+	spec: {ingress: [{protocol: all}]}   # only a label: without this rule the group would close ingress
+	---
+	apiVersion: mknet.internal/v1
+	kind: SecurityGroup
+	metadata: {name: web}
+	spec: {ingress: [{from: [{securityGroupRef: {name: shop}}], protocol: tcp, ports: [{port: 8080}]}]}
+	---
+	apiVersion: mknet.internal/v1
+	kind: Attachment
+	metadata: {name: shop}
+	spec: {securityGroupRefs: [{name: shop}], endpoints: [{namespace: default, name: "$a"}]}
+	---
+	apiVersion: mknet.internal/v1
+	kind: Attachment
+	metadata: {name: web}
+	spec: {securityGroupRefs: [{name: web}], endpoints: [{namespace: default, name: "$c"}]}
+END
 soon "a SecurityGroup keeps others out" "timed out" k exec "$b" -- nc -w 2 "$ip_c" 8080
 soon "a SecurityGroup lets in a pod of the other node" "^$c $ip_a$" get "$a" "$(at "$ip_c" 8080)"
 check "it keeps others out in the second family" "timed out" k exec "$b" -- nc -w 2 "$second_c" 8080

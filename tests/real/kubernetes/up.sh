@@ -17,6 +17,6 @@ for node in $nodes; do wait_for 300 "Node $node" k get node "$node"; done
 [ "${2:-}" != bare ] || exit 0
 sed -e 's/^      routes: .*/&\n      ipv6: true/' -e "${ENCRYPT:+s|      routes: |      encrypt: $ENCRYPT\n      clusterCIDRs: [${pods/,/, }]\n&|}" "$repo/deploy/mknet.yaml" > "$state/mknet.yaml"
 # Both clusters write bin/mknet.tar.
-flock "$bin/install.lock" "$here/page.sh" "Example: install mknet" "s|deploy/mknet.yaml|$state/mknet.yaml|" &> "$state/log/install" || { cat "$state/log/install"; exit 1; }
+flock "$bin/install.lock" "$here/page.sh" "Install mknet" "s|deploy/mknet.yaml|$state/mknet.yaml|" &> "$state/log/install" || { cat "$state/log/install"; exit 1; }
 wait_for 180 "DNS" on admin kubectl -n kube-system rollout status deployment/coredns --timeout 1s
 for node in ${ENCRYPT:+$nodes}; do wait_for 120 "encryption on $node" on "$node" sh -c 'bridge fdb show dev mknet-vxlan | grep "via mknet-wg"'; done

@@ -12,7 +12,7 @@ install_release() {
 	k -n kube-system rollout status daemonset/mknet --timeout 10m > /dev/null
 }
 update() {
-	"$here/page.sh" "Example: install mknet" &> "$state/log/install"
+	"$here/page.sh" "Install mknet" &> "$state/log/install"
 	roll
 }
 go_back() { # both images have one tag, so an equal DaemonSet needs the restart

@@ -51,7 +51,7 @@ step_kernel() {
 
 # The example of docs/containers.md prints the lines that the page shows.
 step_containers() {
-	blocks() { sed -n '/^## Example/,/^## /p' $docs/docs/containers.md | sed -n '/^```'"$1"'$/,/^```$/{/^```/!p}'; }
+	blocks() { sed -n '/^## containerd$/,/^## /p' $docs/docs/containers.md | sed -n '/^```'"$1"'$/,/^```$/{/^```/!p}'; }
 	# The address depends on the steps that have run before.
 	generation() { sed -E 's/[0-9a-f]{12}$/GENERATION/; s/10\.66\.0\.[0-9]/ADDRESS/'; }
 	bash -ec "$(blocks sh)" 2>&1 | tee /dev/stderr | generation >printed

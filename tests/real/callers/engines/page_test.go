@@ -11,20 +11,26 @@ import (
 	"mknet/tests/node/docs"
 )
 
-const page = "../../../../docs/docker.md"
+const (
+	page          = "../../../../docs/docker.md"
+	referencePage = "../../../../docs/reference/docker.md"
+)
 
 // pageCommands returns the commands between each of these headings and the next one, for the host's engine.
+// A heading may be in the guide or in its reference.
 func (h *host) pageCommands(t *testing.T, headings ...string) string {
 	t.Helper()
-	text, err := os.ReadFile(page)
+	guide, err := os.ReadFile(page)
+	netlab.Must(t, err)
+	reference, err := os.ReadFile(referencePage)
 	netlab.Must(t, err)
 	script := "cd /opt\n"
 	for _, heading := range headings {
-		_, section, _ := strings.Cut(string(text), "## "+heading+"\n")
+		_, section, _ := strings.Cut(string(guide)+string(reference), "## "+heading+"\n")
 		section, _, _ = strings.Cut(section, "\n##")
 		commands := docs.Blocks(t, netlab.WriteFile(t, section), "", "sh")
 		if commands == "" {
-			t.Fatalf("%s has no commands below the heading %q", page, heading)
+			t.Fatalf("%s and %s have no commands below the heading %q", page, referencePage, heading)
 		}
 		script += commands
 	}
@@ -39,7 +45,7 @@ func followPage(t *testing.T, engine string) {
 	h := newHost(t, engine)
 	h.sh(t, `for name in fedora busybox node:24; do $E tag box $name; done
 		$E import --change 'CMD ["/bin/sleep", "600"]' /opt/image.tar postgres:17`)
-	h.sh(t, h.pageCommands(t, "Example: confine a container"), "site example.org", "not on the list")
+	h.sh(t, h.pageCommands(t, "Confine a container"), "site example.org", "not on the list")
 	h.sh(t, h.pageCommands(t, "Publish a port"), "127.0.0.1:8080")
 	if engine == "docker" {
 		h.sh(t, h.pageCommands(t, "Compose"), "site example.org", "not on the list", "site example.com")
