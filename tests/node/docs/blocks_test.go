@@ -21,17 +21,19 @@ var runElsewhere = map[string]string{
 	"README.md sh":           "tests/real/callers/readme_test.go", // and scripts/fresh.sh, for the first block
 	"docs/containers.md sh":  "tests/real/callers/readme_test.go",
 	"docs/containers.md hcl": "tests/real/callers/nomad_test.go",
-	"docs/install.md sh":     "tests/real/callers/readme_test.go", // and tests/node/hosts, for IPv6 and the VPN
+	"docs/install.md sh":     "tests/real/callers/readme_test.go",
 	"docs/kubernetes.md sh":  withCluster,
 	"docs/pods.md sh":        withCluster,
 	"spec/go.md go":          "tests/node/docs/go_test.go",
 	"spec/runtime.md go":     "tests/node/docs/go_test.go",
 	"spec/go.md gomod":       "tests/node/docs/go_test.go",
 
-	"docs/troubleshooting.md sh": "tests/node/docs/troubleshooting_test.go",
-	"spec/article.md sh":         "tests/node/docs/troubleshooting_test.go",
+	"docs/troubleshooting.md sh":     "tests/node/docs/troubleshooting_test.go",
+	"docs/reference/diagnosis.md sh": "tests/node/docs/troubleshooting_test.go",
 
-	"docs/docker.md sh": withEngines,
+	"docs/docker.md sh":           withEngines,
+	"docs/reference/docker.md sh": withEngines,
+	"docs/reference/host.md sh":   "tests/node/hosts/*_test.go",
 }
 
 // These runners choose blocks by their heading.
@@ -145,7 +147,7 @@ func TestExamplesUseReservedNames(t *testing.T) {
 	public := regexp.MustCompile(`([a-z0-9-]+)\.(com|net|org)\b`)
 	eachBlock(t, func(page string, b block) error {
 		for _, name := range public.FindAllStringSubmatch(b.text, -1) {
-			agentsAPI := page == "docs/coding-agent.md" && name[0] == "openai.com" // its reader wants that site
+			agentsAPI := page == "docs/run.md" && name[0] == "openai.com" // its reader wants that site
 			if name[1] != "example" && !agentsAPI {
 				return fmt.Errorf("%s is not reserved: use example.%s", name[0], name[2])
 			}

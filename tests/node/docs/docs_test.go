@@ -35,7 +35,7 @@ func TestPages(t *testing.T) {
 		if filepath.Base(page) == "micro-vms.md" && os.Getenv("GUEST") == "" { // `make twokernel` builds the guest
 			continue
 		}
-		t.Run(filepath.Base(page), func(t *testing.T) {
+		t.Run(strings.ReplaceAll(strings.TrimPrefix(pageName(page), "docs/"), "/", "-"), func(t *testing.T) {
 			netlab.Clean(t)
 			internet := netlab.Uplink(t, 1500)
 			install(t)

@@ -37,13 +37,16 @@ func TestPaths(t *testing.T) {
 	}
 }
 
-// TestPagesInCode makes sure that messages, comments and units name only pages that exist.
+// TestPagesInCode makes sure that messages, comments and units name only pages and headings that exist.
 func TestPagesInCode(t *testing.T) {
-	page := regexp.MustCompile(`\b(?:docs|spec)/[a-z-]+\.md`)
+	page := regexp.MustCompile(`\b((?:docs|docs/reference|spec)/[a-z-]+\.md)(?:#([a-z0-9-]+))?`)
 	for _, file := range sources(t, ".go", ".c", ".h", ".sh", ".yaml", ".service", ".config", "") {
-		for _, name := range page.FindAllString(read(t, file), -1) {
-			if _, err := os.Stat(filepath.Join(repository, name)); err != nil {
+		for _, found := range page.FindAllStringSubmatch(read(t, file), -1) {
+			text, err := os.ReadFile(filepath.Join(repository, found[1]))
+			if err != nil {
 				t.Errorf("%s: %v", file, err)
+			} else if found[2] != "" && !slices.Contains(anchors(string(text)), found[2]) {
+				t.Errorf("%s: %s has no heading %q", file, found[1], found[2])
 			}
 		}
 	}

@@ -142,7 +142,7 @@ func TestPublishedPortAtLinkLocalAddress(t *testing.T) {
 
 func TestPrefixRecipes(t *testing.T) {
 	suite.Slow(t)
-	page := docs.Excerpt(t, "../../../docs/install.md", "### IPv6 without NAT")
+	page := docs.Excerpt(t, "../../../docs/reference/host.md", "## IPv6 without NAT")
 	n := node.Prepare(t, docs.Blocks(t, page, "", "yaml"))
 	t.Setenv("UPLINK", netlab.UplinkName)
 	netlab.Shell(t, `ip addr add fe80::10/64 dev up0 nodad; ip addr add 2001:db8:1::2/64 dev up0 nodad; ip -6 route add default via fe80::1 dev up0

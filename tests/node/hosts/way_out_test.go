@@ -50,7 +50,7 @@ func TestWayOutRecipes(t *testing.T) {
 		ip address replace 100.100.1.2 dev vpn0
 		ip address replace fd00:100::2 dev vpn0 nodad
 	`
-	page := docs.Excerpt(t, "../../../docs/install.md", "## A fixed address or a VPN")
+	page := docs.Excerpt(t, "../../../docs/reference/host.md", "## A fixed address or a VPN")
 	n := node.Prepare(t, docs.Blocks(t, page, "", "yaml"))
 	t.Setenv("UPLINK", netlab.UplinkName)
 	n.AddUplink6(t)

@@ -30,20 +30,23 @@ func TestReadme(t *testing.T) {
 	if !found {
 		t.Fatal("the README has no section Install")
 	}
-	followPages(t,
+	out := followPages(t,
 		netlab.WriteFile(t, fromInstall),
-		docs.Excerpt(t, containersPage, "## Example: two containers and a policy"),
+		docs.Excerpt(t, containersPage, "## containerd"),
 		docs.Excerpt(t, installPage, "## Monitor it"))
+	// The operator's commands also succeed if they find nothing.
+	netlab.Contains(t, out, "inet 172.30.0.1/30", "\n172.30.0.2 via ", "\n-A MK-")
 }
 
 // TestContainersPage also needs nerdctl.
 func TestContainersPage(t *testing.T) {
-	followPages(t, docs.Excerpt(t, installPage, "## Example: install from source"), containersPage)
+	followPages(t, docs.Excerpt(t, installPage, "## Install from source"), containersPage)
 }
 
 // followPages runs the commands of the pages, checks their output, and removes mknet. The first page must
-// install it. The packages, systemd and the image are prepared, because the private host has no internet.
-func followPages(t *testing.T, pages ...string) {
+// install it, and start both services, because the private host has no systemd. It has no internet either, so the
+// packages and the image are prepared.
+func followPages(t *testing.T, pages ...string) (output string) {
 	internet := netlab.Uplink(t, 1500)
 	bin := filepath.Dir(netlab.Program(t, "mknetd"))
 	s := session{dir: t.TempDir()}
@@ -74,14 +77,10 @@ nerdctl() { command nerdctl --data-root "$PWD/nerdctl" "$@"; }
 make() {
 	command make -C "$0" -o build "$@"
 	su - nobody -s /bin/sh -c 'mknetd --version'
-	mknetd serve &
-	until mknetd endpoints; do kill -0 $!; sleep 0.1; done
-	mknetd names 2>names.log &
-	until grep -qs resolving names.log; do kill -0 $!; sleep 0.1; done
 }
-trap 'set +e; ctr task rm -f web-1; nerdctl rm -f web-2; mknetd doctor; kill %1 %2; wait' EXIT
+trap 'set +e; ctr task rm -f web-1; nerdctl rm -f web-2; mknetd doctor; kill $(jobs -p); wait' EXIT
 cd "$1"
-`+strings.ReplaceAll(commands, "/var/tmp/", s.dir+"/")+`
+`+strings.NewReplacer("/var/tmp/", s.dir+"/", "/var/log/", s.dir+"/").Replace(commands)+`
 mknetd doctor
 trap - EXIT
 kill %1 %2
@@ -98,4 +97,5 @@ left=$(find /usr/local/{,s}bin /usr/local/lib /usr/local/share /usr/lib/cni /opt
 	for _, page := range pages {
 		docs.WantOutput(t, page, printed)
 	}
+	return printed
 }

@@ -15,7 +15,7 @@ import (
 func TestChildOfTheReadme(t *testing.T) {
 	h := privateHost(t)
 	h.serve("mknetd")
-	blocks := docs.NotRun(t, "../../../README.md", "Start a child kernel")
+	blocks := docs.NotRun(t, "../../../README.md", "Run a job in a child kernel")
 	if len(blocks) != 2 {
 		t.Fatalf("the README has %d blocks, want one for the packages and one for the child", len(blocks))
 	}
@@ -38,7 +38,7 @@ func TestJobsOfTheManual(t *testing.T) {
 		blocks := docs.NotRun(t, "../../../docs/child-kernels.md", section)
 		return strings.NewReplacer(h.changes...).Replace(strings.Join(blocks, "\n"))
 	}
-	h.start(block("Example: run a command in a child"))
+	h.start(block("Run a command in a child"))
 	h.wait(0, "1000\n", "the page of the site")
 	h.start(block("Be root in the child"))
 	h.wait(0, "uid=0(root)")
