@@ -24,9 +24,11 @@ ln -sfn mk-cni "$to/usr/lib/cni/multikernel"
 install -d "$to/usr/lib/netavark" # podman looks here, whatever the prefix is
 ln -sfnr "$to$prefix/sbin/mknetd" "$to/usr/lib/netavark/mknet"
 install -D -m 644 -t "$to$prefix/share/doc/mknet" deploy/alerts.yaml
-rm -f "$to$prefix/share/doc/mknet/docs/"*.md # an earlier release may have had other pages
+for folder in docs docs/reference spec; do # an earlier release may have had other pages
+	rm -f "$to$prefix/share/doc/mknet/$folder/"*.md
+done
 # The pages keep their paths, so that their links work.
-for page in *.md docs/*.md docs/*.svg docs/pictures/*.svg spec/*.md spec/api/openapi.yaml \
+for page in *.md docs/*.md docs/reference/*.md docs/*.svg docs/pictures/*.svg spec/*.md spec/api/openapi.yaml \
 	tests/bench/README.md tests/slow/multikernel/README.md \
 	deploy/*.yaml deploy/chart/values.yaml deploy/haproxy.cfg deploy/kernel.config; do
 	install -D -m 644 "$page" "$to$prefix/share/doc/mknet/$page"

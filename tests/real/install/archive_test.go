@@ -31,15 +31,22 @@ func TestArchiveInstallsAsItsReadmeSays(t *testing.T) {
 func TestUpgradeReplacesTheManual(t *testing.T) {
 	emptyHost(t)
 	const manual = prefix + "/share/doc/mknet/docs/"
-	put(t, manual+"sandboxes.md") // a page of release 0.5
+	var former []string
+	for _, folder := range []string{"", "reference/", "../spec/"} {
+		page := manual + folder + "former.md"
+		put(t, page)
+		former = append(former, page)
+	}
 	run(t, "install.sh", true)
-	wantMissing(t, manual+"sandboxes.md")
+	wantMissing(t, former...)
 
-	pages := netlab.Output(t, "sh", "-c", "cat "+manual+"*.md")
-	netlab.Contains(t, pages, "](pictures/")
-	for _, link := range regexp.MustCompile(`\]\(([^):#]+)[#)]`).FindAllStringSubmatch(pages, -1) {
-		if _, err := os.Stat(manual + link[1]); err != nil {
-			t.Errorf("a link of the installed manual leads nowhere: %v", err)
+	for folder, someLink := range map[string]string{manual: "](pictures/", manual + "reference/": "](../"} {
+		pages := netlab.Output(t, "sh", "-c", "cat "+folder+"*.md")
+		netlab.Contains(t, pages, someLink)
+		for _, link := range regexp.MustCompile(`\]\(([^):#]+)[#)]`).FindAllStringSubmatch(pages, -1) {
+			if _, err := os.Stat(folder + link[1]); err != nil {
+				t.Errorf("a link of the installed manual leads nowhere: %v", err)
+			}
 		}
 	}
 }
