@@ -107,12 +107,15 @@ the command. It passes signals, and reports the exit status to the host and as
 its own. As the init of a machine it then powers off. With --jobs, the host can
 send another command, with its input and output.
 
-If the kernel starts mk-agent as init, the command is the words after -- on the
-kernel command line, or else /mknet/command.json.`
+If the kernel starts mk-agent as init, it takes the command from after -- on the
+kernel command line, or else from /mknet/command.json.`
 
 // commands returns the command line's parser. run sets status.
 func commands(status *int) *cobra.Command {
-	root := &cobra.Command{Use: "mk-agent", Short: "mknet in a child kernel", Version: version.Version, SilenceErrors: true, SilenceUsage: true}
+	root := &cobra.Command{
+		Use:   "mk-agent",
+		Short: "mk-agent runs in a child kernel, and connects it to mk-shim on the host.", Version: version.Version, SilenceErrors: true, SilenceUsage: true,
+	}
 	var o options
 	run := &cobra.Command{
 		Use: "run [flags] [-- COMMAND...]", Short: "wait for mk-shim, configure mkn0 and carry packets", Long: runHelp,
@@ -134,12 +137,16 @@ func commands(status *int) *cobra.Command {
 		"2 host, 0 multikernel, 1 this kernel itself, 3 the parent of a Nitro Enclave (untested) "+
 		"(default from the kernel command line, else 2; with transport=multikernel 0)")
 	f.Lookup("allow-cid").DefValue = "" // or the help adds "(default [])"
-	f.DurationVar(&o.bootWait, "boot-wait", transport.DefaultBootWait, "with transport=multikernel, on a kernel that the shim of its last boot can crash: listen only after this uptime; 0 if the runtime ends that shim first")
+	f.DurationVar(&o.bootWait, "boot-wait", transport.DefaultBootWait,
+		"with transport=multikernel, listen only after this uptime on kernels that the previous boot's shim can crash; use 0 if the runtime stops that shim first")
 	f.StringVar(&o.identity, "identity", "", "identity file, JSON with sandboxID, sandboxGeneration and optionally endpointGeneration; read again for every peer (default: the kernel command line)")
-	f.StringVar(&o.token, "token", "/etc/mknet/token", "token file, beside an identity file: mode 0400 or 0600, owned by root, 32 bytes or 64 hexadecimal digits")
-	f.StringVar(&o.cmdline, "cmdline", kernelCmdline, "kernel command line, read without an identity file: mknet.sandbox, mknet.generation, mknet.token, optionally mknet.endpoint, mknet.listen and mknet.allow-cid")
-	f.StringVar(&o.stateDir, "state-dir", defaultStateDir, "directory for a copy of the token that follows the one of the command line; must be empty after a reboot")
-	f.StringVar(&o.resolvConf, "resolv-conf", "/etc/resolv.conf", "resolver configuration to keep, or \"none\"")
+	f.StringVar(&o.token, "token", "/etc/mknet/token",
+		"token file, used with --identity: mode 0400 or 0600, owned by root, 32 bytes or 64 hexadecimal digits")
+	f.StringVar(&o.cmdline, "cmdline", kernelCmdline,
+		"file with the kernel command line, used without --identity: mknet.sandbox, mknet.generation, mknet.token, optionally mknet.endpoint, mknet.listen and mknet.allow-cid")
+	f.StringVar(&o.stateDir, "state-dir", defaultStateDir,
+		"directory for the rotated token, which replaces the one on the kernel command line; must be empty after a reboot")
+	f.StringVar(&o.resolvConf, "resolv-conf", "/etc/resolv.conf", "resolv.conf file to maintain, or \"none\"")
 	f.StringVar(&o.logLevel, "log-level", "info", "debug, info, warn or error")
 	f.BoolVar(&o.jobs, jobsFlag, false, "let the host send a job, which replaces the command")
 	f.BoolVar(&o.besideInit, besideInitFlag, false, "")

@@ -24,7 +24,7 @@ const statsBudget = 5 * time.Second
 
 func tokenCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "token FILE", Short: "make a token file; an existing one stays as it is", Args: cobra.ExactArgs(1),
+		Use: "token FILE", Short: "create a token file, unless it exists", Args: cobra.ExactArgs(1),
 		RunE: action(func(_ *cobra.Command, args []string) error {
 			err := session.CreateTokenFile(args[0], session.NewToken())
 			if errors.Is(err, fs.ErrExist) {
@@ -46,8 +46,8 @@ func statsCommand() *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.StringVar(&gen, "endpoint", "", "endpoint generation (default: all)")
-	f.StringVar(&dir, "stats-dir", stats.DefaultDir, "folder with the sockets of the running shims")
-	f.StringVarP(&output, "output", "o", "table", "table or json")
+	f.StringVar(&dir, "stats-dir", stats.DefaultDir, "directory with the sockets of the running shims")
+	f.StringVarP(&output, "output", "o", "table", "output format: table or json")
 	return cmd
 }
 

@@ -39,15 +39,15 @@ import (
 )
 
 const exitHelp = `Exit codes of run:
-  0 ended by a signal         9 version mismatch
+  0 stopped by a signal       9 version mismatch
   1 failed otherwise         10 sandbox mismatch
-  2 wrong usage              11 child has booted again
+  2 wrong usage              11 child has rebooted
   3 mknetd refused           12 endpoint generation mismatch
   4 stale generation         13 binding gone
-  5 no vsock device, child   14 transport not in this kernel
+  5 no vsock device or child 14 transport not in this kernel
   6 agent does not listen    15 token file not usable
   7 timed out                16 agent could not configure its link
-  8 authentication failed    17 agent's command has ended`
+  8 authentication failed    17 agent's command has exited`
 
 // packetThreads is how many goroutines carry packets: a sender and a receiver for each lane.
 const packetThreads = 2 * pump.MaxLanes

@@ -47,8 +47,10 @@ type options struct {
 func runCommand() *cobra.Command {
 	var o options
 	cmd := &cobra.Command{
-		Use: "run", Short: "join an endpoint to its child and carry packets", Long: "run joins an endpoint to its child and carries packets until it gets SIGTERM.\n\n" + exitHelp,
-		Args: cobra.NoArgs, RunE: action(func(*cobra.Command, []string) error { return run(o) }),
+		Use:   "run",
+		Short: "connect an endpoint to its child and carry packets",
+		Long:  "run connects an endpoint to its child and carries packets until it gets SIGTERM.\n\n" + exitHelp,
+		Args:  cobra.NoArgs, RunE: action(func(*cobra.Command, []string) error { return run(o) }),
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.socket, "socket", api.DefaultSocket, "mknetd's socket")
@@ -57,22 +59,28 @@ func runCommand() *cobra.Command {
 	f.StringVar(&o.containerID, "container-id", "", "CNI container ID")
 	f.StringVar(&o.ifName, "ifname", "", "CNI interface name")
 	f.StringVar(&o.netns, "netns", "", "path of the CNI network namespace, in place of --endpoint")
-	f.StringVar(&o.sandbox.ID, "sandbox-id", "", "sandbox ID (required)")
-	f.StringVar(&o.sandbox.Generation, "sandbox-generation", "", "sandbox generation: another one for every boot of the child (required)")
+	f.StringVar(&o.sandbox.ID, "sandbox-id", "", "the runtime's name for the child (required)")
+	f.StringVar(&o.sandbox.Generation, "sandbox-generation", "",
+		"sandbox generation, unique for each boot of the child (required)")
 	f.StringVar(&o.agent, "agent", "", "where the child's mk-agent listens: vsock://CID:PORT, vsock://INSTANCE[:PORT]?transport=multikernel, hvsock:///PATH:PORT or unix:///PATH (required)")
 	f.StringVar(&o.token, "token", "", "token file: mode 0400 or 0600, owned by root, 32 bytes or 64 hexadecimal digits (required); see mk-shim token")
-	f.StringVar(&o.nonceFile, "nonce-file", "", "file with the nonce of a BIND that the runtime has made; the runtime then makes the UNBIND, too; needs --endpoint")
+	f.StringVar(&o.nonceFile, "nonce-file", "",
+		"file with the nonce of the runtime's own BIND; the runtime must then call UNBIND too; needs --endpoint")
 	f.BoolVar(&o.sealed, "sealed", false, "encrypt the packets, not only the handshake (see spec/pump.md); always on with transport=multikernel")
 	f.IntVar(&o.lanes, "lanes", pump.MaxLanes, "connections to the agent, 1 or 2. With 2, bulk traffic does not delay other packets; transport=multikernel has 1")
 	f.DurationVar(&o.keepalive, "keepalive", data.DefaultDeadAfter,
 		"a child that answers no ping for this time counts as dead; an idle one is pinged after three times as long")
-	f.DurationVar(&o.connectTimeout, "connect-timeout", time.Minute, "time limit for the first connection to the agent; 0: none")
-	f.DurationVar(&o.reconnectTimeout, "reconnect-timeout", 0, "time limit for connecting again after the agent was lost; 0: none")
-	f.StringVar(&o.childLink, "child-link", endpoint.ChildLink+"0", "name of the interface in the child; another one for every attachment")
-	f.IntVar(&o.runtimePID, "runtime-pid", 0, "end when this process does, for example $PPID")
-	f.BoolVar(&o.events, "events", false, "print the status as one line of JSON at each change of state, and before the end")
+	f.DurationVar(&o.connectTimeout, "connect-timeout", time.Minute,
+		"timeout for the first connection to the agent; 0: none")
+	f.DurationVar(&o.reconnectTimeout, "reconnect-timeout", 0,
+		"timeout for reconnecting after the agent was lost; 0: none")
+	f.StringVar(&o.childLink, "child-link", endpoint.ChildLink+"0",
+		"name of the interface in the child; unique for each attachment")
+	f.IntVar(&o.runtimePID, "runtime-pid", 0, "exit when this process exits, for example $PPID")
+	f.BoolVar(&o.events, "events", false,
+		"print the status as one line of JSON at each change of state, and before exiting")
 	f.BoolVar(&o.requireJob, "require-job", false,
-		"end with 9 if the agent is too old for the job on the socket $"+job.SocketVariable)
+		"exit with status 9 if the agent is too old for the job on the socket $"+job.SocketVariable)
 	f.StringVar(&o.statsDir, "stats-dir", stats.DefaultDir, "directory of the socket for mk-shim stats")
 	f.StringVar(&o.logLevel, "log-level", "info", "debug, info, warn or error")
 	for _, name := range []string{"sandbox-id", "sandbox-generation", "agent", "token"} {

@@ -47,7 +47,7 @@ func show(c *cobra.Command) error {
 				fmt.Fprintf(&b, "  %-16s%s\n", sub.Name(), sub.Short)
 			}
 		}
-		fmt.Fprintf(&b, "\n%s COMMAND --help tells more.\n", c.CommandPath())
+		fmt.Fprintf(&b, "\n%s COMMAND --help shows its flags.\n", c.CommandPath())
 	} else {
 		fmt.Fprintf(&b, "Usage: %s\n\nFlags:\n%s", c.UseLine(), c.LocalFlags().FlagUsagesWrapped(columns))
 	}

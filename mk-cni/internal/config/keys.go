@@ -72,7 +72,7 @@ var keys = []Key{
 	{
 		Name:    "tls-key-file",
 		Example: `"/etc/mknetd/cni.key"`,
-		Doc:     "PEM file with its key",
+		Doc:     "PEM file with the certificate's private key",
 		read:    value(func(p *parser) *string { return &p.Daemon.Key }, text, absolute),
 	},
 	{
@@ -101,13 +101,13 @@ var keys = []Key{
 	{
 		Name:    "policy",
 		Example: `{"egressDefault": "reject"}`,
-		Doc:     "the [first policy](policy.md#the-policy-of-one-endpoint) of each endpoint, to which `policy remove` returns",
+		Doc:     "the [initial policy](policy.md#the-policy-of-one-endpoint) of each endpoint, to which `policy remove` returns",
 		read:    func(p *parser, raw json.RawMessage) error { return readPolicy(raw, &p.Request.BasePolicy) },
 	},
 	{
 		Name:    "list",
 		Example: `{"entries": ["*.example.org", "!x.example.org"]}`,
-		Doc:     "the [first allow list](lists.md#give-a-workload-a-list) of each endpoint. `mode` may be `audit` or `learn`",
+		Doc:     "the [initial allow list](lists.md#give-a-workload-a-list) of each endpoint. `mode` may be `audit` or `learn`",
 		read:    func(p *parser, raw json.RawMessage) error { return json.Unmarshal(raw, &p.Request.List) },
 	},
 	{
@@ -187,7 +187,7 @@ var keys = []Key{
 		Name:    "enable-debug",
 		Default: "false",
 		Example: `true`,
-		Doc:     "log more",
+		Doc:     "log debug messages",
 		read:    value(func(p *parser) *bool { return &p.Debug }, trueOrFalse),
 	},
 	{ // release 0.1

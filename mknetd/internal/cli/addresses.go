@@ -14,7 +14,7 @@ import (
 	"mknet/spec/endpoint"
 )
 
-const addressesHelp = `Addresses lists the addresses that an endpoint has got for the domain names of its
+const addressesHelp = `Addresses lists the addresses that an endpoint has resolved for the names in its
 rules. A rule with the name opens them to new connections until they expire; a new
 lookup renews them. A private address also needs "private: true" in the rule.
 If replicas share the NAME, you see all of them.
@@ -23,7 +23,10 @@ If replicas share the NAME, you see all of them.
 func (p *Program) addressesCommand() *cobra.Command {
 	form := output("table")
 	cmd := asking(&cobra.Command{
-		Use: "addresses NAME", Short: "list the addresses that an endpoint's names have opened", Args: cobra.ExactArgs(1), Long: addressesHelp + exitHelp,
+		Use:   "addresses NAME",
+		Short: "list the resolved addresses of an endpoint's allowed names",
+		Args:  cobra.ExactArgs(1),
+		Long:  addressesHelp + exitHelp,
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
 		found, err := findAll(cmd.Context(), c, args[0])
 		if err != nil {

@@ -14,7 +14,7 @@ import (
 	"mknet/mknetd/internal/system/capability"
 )
 
-const dumpHelp = `Dump shows the entries of a pinned map of the eBPF programs, one a line. It
+const dumpHelp = `Dump shows the entries of a pinned map of the eBPF programs, one per line. It
 needs root, and works if mknetd does not run.
 
 An entry must match every --filter. A value is an address, a prefix, a number,
@@ -63,9 +63,9 @@ func (p *Program) bpfCommand() *cobra.Command {
 	}
 	files.Register(dump, false)
 	showOnlyKeys(dump)
-	dump.Flags().StringArrayVar(&o.filters, "filter", nil, "only entries with `FIELD=VALUE`; may be given again")
-	dump.Flags().UintVar(&o.limit, "limit", 0, "at most this many entries (0: all)")
-	dump.Flags().VarP(&o.form, "output", "o", "form of the output (default: FIELD=VALUE)")
+	dump.Flags().StringArrayVar(&o.filters, "filter", nil, "show only entries with `FIELD=VALUE`; repeatable")
+	dump.Flags().UintVar(&o.limit, "limit", 0, "show at most this many entries (0: all)")
+	dump.Flags().VarP(&o.form, "output", "o", "output format (default: FIELD=VALUE)")
 	group.AddCommand(dump)
 	return group
 }

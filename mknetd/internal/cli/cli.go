@@ -83,7 +83,7 @@ func (p *Program) configCommand() *cobra.Command {
 	group := &cobra.Command{Use: "config", Short: "check the configuration", RunE: needCommand}
 	var files subcmd.ConfigFlags
 	check := &cobra.Command{
-		Use: "check [FILE]", Short: "check the configuration, and name every fault", Args: cobra.MaximumNArgs(1),
+		Use: "check [FILE]", Short: "check the configuration, and report every error", Args: cobra.MaximumNArgs(1),
 		Long: configCheckHelp,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 1 {

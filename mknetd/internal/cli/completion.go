@@ -81,8 +81,9 @@ func addCompletion(root *cobra.Command) {
 		path := strings.TrimPrefix(cmd.CommandPath(), root.Name()+" ")
 		if strings.HasPrefix(path, "completion") {
 			cmd.Long = completionHelp
-			if cmd.Short = "print the script for " + cmd.Name(); path == "completion" {
-				cmd.Short = "print the script for a shell's completion"
+			cmd.Short = "print the completion script for " + cmd.Name()
+			if path == "completion" {
+				cmd.Short = "print a shell completion script"
 			}
 		}
 		if !cmd.HasSubCommands() {

@@ -16,18 +16,18 @@ import (
 	"mknet/mknetd/internal/subcmd"
 )
 
-const doctorHelp = `Doctor finds what is wrong with this host and says what to do next. Each line is one
-cause, however many endpoints it concerns. It changes nothing, and works if mknetd
-does not run. It calls sudo if you are not root.
+const doctorHelp = `Doctor diagnoses this host, and suggests a fix for each problem. It prints each cause
+once, even if it affects many endpoints. It changes nothing, and also works while
+mknetd is down. It calls sudo if you are not root.
 
 The checks run-child, kvm and kerf run only if --check names them. They say whether
 this host can start a child, whether it must emulate it, and whether it has kerf
 and /dev/mktty.
 
-A check that --check names fails if it cannot run, as multikernel on an ordinary
-kernel. It passes if there is nothing to examine, as children without a child.
+A check that you name fails if it cannot run, for example multikernel on an ordinary
+kernel. It passes if there is nothing to examine, for example children on an empty host.
 
-Exit status: 0 nothing is wrong; 1 something is; 2 wrong arguments, or sudo
+Exit status: 0 no problem; 1 problems found; 2 wrong arguments, or sudo
 failed.`
 
 func (p *Program) doctorCommand() *cobra.Command {
@@ -36,7 +36,7 @@ func (p *Program) doctorCommand() *cobra.Command {
 	var only []string
 	n := doctor.New()
 	cmd := &cobra.Command{
-		Use: "doctor", Short: "find what is wrong with this host, and say what to do", Args: cobra.NoArgs, Long: doctorHelp,
+		Use: "doctor", Short: "diagnose this host, and suggest fixes", Args: cobra.NoArgs, Long: doctorHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if os.Geteuid() != 0 {
 				return doctorBySudo(cmd)
@@ -66,7 +66,7 @@ func (p *Program) doctorCommand() *cobra.Command {
 	}
 	files.Register(cmd, false)
 	form.register(cmd)
-	cmd.Flags().StringSliceVar(&only, "check", nil, "only these of "+strings.Join(doctor.Names(), ", "))
+	cmd.Flags().StringSliceVar(&only, "check", nil, "run only these checks: "+strings.Join(doctor.Names(), ", "))
 	cmd.Flags().StringVar(&n.CNIConfDir, "cni-conf-dir", n.CNIConfDir, "directory of CNI configurations")
 	cmd.Flags().StringSliceVar(&n.CNIBinDirs, "cni-bin-dir", n.CNIBinDirs, "directories of CNI plugins")
 	return cmd

@@ -23,8 +23,9 @@ const endpointsHelp = `Endpoints lists the child kernels, micro-VMs, pods, conta
 With a NAME you see one endpoint, with its policies, its counters, and the ip and
 iptables commands that show it. -o yaml prints its whole record.
 
-NAME is the name of a job or a pod, a container ID, an address, or the beginning of a
-generation or hexadecimal ID. If replicas share the NAME, you see them in a wide table.
+NAME is the name of a job or a pod, a container ID or an address. It may also be a
+prefix of a hexadecimal container ID or of a generation, the endpoint's unique ID.
+If replicas share the NAME, you see them in a wide table.
 
 SHIM says whether mk-shim carries the packets of a child kernel:
   connected   packets pass
@@ -33,7 +34,7 @@ SHIM says whether mk-shim carries the packets of a child kernel:
   joining     a child is bound, and mk-shim has not attached yet
   alive       mk-shim runs, but its status socket is out of reach
   hangs       mk-shim does not answer
-  dead        mk-shim has ended
+  dead        mk-shim has exited
   unbound     no child uses the endpoint
 With a NAME, "offline" has the cause and the text that the shim has reported.
 
@@ -42,7 +43,7 @@ the child answers mk-shim. It is ? if the command cannot tell, for example witho
 POLICY lists the documents that apply, and "own" for the endpoint's own policy. It leaves
 out the policies of a cluster.
 
-PORTS appears if a container of Docker or podman 5 has published some.
+PORTS appears if a container of Docker or podman 5 has published ports.
 `
 
 func (p *Program) endpointsCommand() *cobra.Command {
@@ -74,14 +75,14 @@ func (p *Program) endpointsCommand() *cobra.Command {
 	})
 	flags := cmd.Flags()
 	form.register(cmd)
-	flags.StringVar(&filter.name, "name", "", "only those with a name like 'web-*'")
-	flags.StringVar(&filter.namespace, "namespace", "", "only those of this Kubernetes or Nomad namespace")
-	flags.StringVar((*string)(&filter.mode), "mode", "", "only those in this mode")
-	flags.StringVar(&filter.policy, "policy", "", "only those with this document, or own, or none")
-	flags.StringVar(&filter.guest, "guest", "", "only children and micro-VMs with this GUEST: yes or no")
-	flags.StringVar(&filter.Network, "network", "", "only those of this network")
-	flags.StringVar(&filter.SandboxID, "sandbox", "", "only those bound to this sandbox ID")
-	flags.StringVar((*string)(&filter.State), "state", "", "only those in this state")
+	flags.StringVar(&filter.name, "name", "", "filter by name, or a pattern such as 'web-*'")
+	flags.StringVar(&filter.namespace, "namespace", "", "filter by Kubernetes or Nomad namespace")
+	flags.StringVar((*string)(&filter.mode), "mode", "", "filter by mode: veth, multikernel, tap or netdev")
+	flags.StringVar(&filter.policy, "policy", "", "filter by policy: a document's name, own or none")
+	flags.StringVar(&filter.guest, "guest", "", "filter children and micro-VMs by the column GUEST: yes or no")
+	flags.StringVar(&filter.Network, "network", "", "filter by network")
+	flags.StringVar(&filter.SandboxID, "sandbox", "", "filter by the bound sandbox ID")
+	flags.StringVar((*string)(&filter.State), "state", "", "filter by state, such as READY")
 	flags.StringVar(&filter.ContainerID, "container-id", "", "only those of this container")
 	flags.StringVar(&filter.IfName, "if-name", "", "only those with this interface name")
 	usage.Hide(cmd, "container-id", "if-name")

@@ -23,14 +23,14 @@ import (
 
 const flowsHelp = `Flows shows each allowed and denied flow and DNS lookup, with the domain name and the
 rule. The queries of one lookup share a line; "-o json" has a line for each.
-ENDPOINT is a job, a pod, a container ID, an address or the beginning of a generation.
+ENDPOINT is a job, a pod, a container ID, an address or a prefix of a generation.
 It may be deleted already. Without it, flows shows all endpoints.
 Replicas that share a name appear as NAME@ADDRESS.
 
 mknetd records an endpoint if it has a policy of its own, a rule with a name, or
 egressDefault reject or audit. With the key "flows.record: all" it records all.
 A line "lost" counts missing records. If the policy of --suggest is too large for an
-endpoint, flows prints it and ends with status 1.
+endpoint, flows prints it and exits with status 1.
 
   mknetd flows vm1 --follow
   mknetd flows --verdict deny --since 10m -o json
@@ -68,13 +68,13 @@ func (p *Program) flowsCommand() *cobra.Command {
 	})
 	flags := cmd.Flags()
 	flags.BoolVarP(&f.req.Wait, "follow", "f", false, "wait for new flows, until the endpoint is deleted")
-	flags.StringVar(&f.since, "since", "", "only flows since then: 10m, or 2026-01-31T12:00:00Z")
-	flags.StringVar(&f.req.Verdict, "verdict", "", "only allow or deny")
-	flags.StringVar(&f.req.Direction, "direction", "", "only egress or ingress")
-	flags.StringVar(&f.req.Protocol, "proto", "", "only tcp, udp, icmp, dns, tls or a number")
-	flags.StringVar(&f.peer, "peer", "", "only this address or CIDR")
-	flags.Var((*port)(&f.req.Port), "port", "only this destination port")
-	flags.StringVar(&f.req.Name, "name", "", "only this domain name, or '*.example.org'")
+	flags.StringVar(&f.since, "since", "", "show flows since a time, such as 10m or 2026-01-31T12:00:00Z")
+	flags.StringVar(&f.req.Verdict, "verdict", "", "filter by verdict: allow or deny")
+	flags.StringVar(&f.req.Direction, "direction", "", "filter by direction: egress or ingress")
+	flags.StringVar(&f.req.Protocol, "proto", "", "filter by protocol: tcp, udp, icmp, dns, tls or a number")
+	flags.StringVar(&f.peer, "peer", "", "filter by the peer's address or CIDR")
+	flags.Var((*port)(&f.req.Port), "port", "filter by destination port")
+	flags.StringVar(&f.req.Name, "name", "", "filter by domain name, or a pattern such as '*.example.org'")
 	f.form.register(cmd)
 	flags.BoolVar(&f.summary, "summary", false, "count the lookups and flows of each name and verdict")
 	flags.BoolVar(&f.suggest, "suggest", false, "print the smallest policy for the allowed flows")

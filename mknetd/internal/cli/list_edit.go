@@ -21,9 +21,9 @@ import (
 	"mknet/spec/policy"
 )
 
-const allowHelp = `Allow adds to the endpoint's list. Without one, the endpoint gets a list that
-rejects all else. Concurrent calls are safe. For a job of run or child run, it
-also publishes ports:
+const allowHelp = `Allow adds entries to the endpoint's allow list. If the endpoint has no list yet, it
+gets one that rejects everything else. Concurrent calls are safe. For a job of run or
+child run, allow can also publish ports:
 
   mknetd policy allow agent example.org localhost:5432 -p 3000
 
@@ -33,30 +33,30 @@ With --network it adds to the list of a network of Docker or podman, for all its
 
 `
 
-const denyHelp = `Deny keeps entries closed, whichever wildcard, SecurityGroup or later entry allows
-them. All else stays as it is, also without a list. Open connections end; deny warns if
-it knows of exceptions. An entry without a port stands for all ports:
+const denyHelp = `Deny blocks entries, even if a wildcard, a SecurityGroup or a later entry allows them.
+It needs no allow list, and does not affect other traffic. It closes open connections,
+and warns if it knows of exceptions. An entry without a port covers all ports:
 
   mknetd policy deny agent telemetry.example.org 192.0.2.0/24:25
   mknetd policy revoke agent --deny telemetry.example.org
 
 `
 
-const revokeHelp = `Revoke is the inverse of allow. With --deny LIST or '!ENTRY' it ends denials. It also
+const revokeHelp = `Revoke is the inverse of allow. With --deny LIST or '!ENTRY' it removes denials. It also
 removes entries with which the workload started:
 
   mknetd policy revoke agent example.org localhost:5432 -p 3000
 
-Open connections end, and the addresses that a name has opened close. Without its last
+Revoke closes open connections, and the resolved addresses of a name. Without its last
 entry, the endpoint reaches nothing. If an entry is not in the list, or a wildcard or
 a SecurityGroup would keep it open, revoke fails and changes nothing.
 
 `
 
-const setHelp = `Set replaces the list and the policy of one endpoint. Its denials stay. If the file has
-only a list, the ingress rules stay too. Set warns of all that stays. If set succeeds, the
-change is stored and enforced, also for open connections. The file has any output of
-show, a LIST as for allow, or the spec of a SecurityGroup:
+const setHelp = `Set replaces the allow list and the policy of one endpoint. It keeps the denials, and
+if the file has only a list, also the ingress rules. It warns about what it keeps. When
+set succeeds, the change is stored and enforced, also for open connections. The file
+may contain any output of show, a LIST as for allow, or the spec of a SecurityGroup:
 
   egressDefault: reject
   egress:
@@ -68,12 +68,12 @@ the endpoint accepts no connection. NetworkACLs and cluster policies still apply
 With --network the file must have a LIST.
 `
 
-const removeHelp = `Remove drops all changes of allow, deny, revoke, set, learn, audit and enforce. The
-endpoint or --network has its first list and policy again. If it started without them, only
-the policy documents remain. If none of them applies, the endpoint is open.
+const removeHelp = `Remove undoes all changes by allow, deny, revoke, set, learn, audit and enforce. The
+endpoint or network returns to its initial list and policy. If it started without them,
+only the policy documents remain. If none of them applies, the endpoint is open.
 `
 
-const modesHelp = `A list is in one of three modes. A change holds at once, and denials hold in each mode:
+const modesHelp = `An allow list has three modes. A change applies at once, and denials apply in all:
 
   mknetd policy learn NAME          allow every site
   mknetd policy audit NAME          the same, but only to try the list
@@ -99,23 +99,23 @@ func (l *listCommand) command(use, short, long string, args cobra.PositionalArgs
 
 func (l *listCommand) takeFiles(cmd *cobra.Command) {
 	cmd.Flags().StringArrayVarP(&l.paths, "filename", "f", nil,
-		"read a LIST from this `FILE`, or - for standard input; may be given again")
+		"read a LIST from this `FILE`, or - for standard input; repeatable")
 }
 
 func (p *Program) policyAllow() *cobra.Command {
 	l := &listCommand{Program: p, action: specapi.ListAllow, options: allowlist.Options{Running: true}}
-	cmd := l.command("allow NAME LIST...", "let one endpoint or --network reach more domain names",
+	cmd := l.command("allow NAME LIST...", "add entries to the allow list of an endpoint or network",
 		allowHelp+subcmd.ListHelp, cobra.MinimumNArgs(1))
 	l.takeFiles(cmd)
 	cmd.Flags().BoolVar(&l.options.Private, "private", false, subcmd.PrivateHelp)
 	cmd.Flags().StringSliceVarP(&l.publish, "publish", "p", nil,
-		"let the host's localhost reach this TCP `PORT` of a job, as for run; also auto")
+		"publish this TCP `PORT` of a job on the host's localhost; takes the same forms as run -p")
 	return cmd
 }
 
 func (p *Program) policyDeny() *cobra.Command {
 	l := &listCommand{Program: p, action: specapi.ListAllow, options: allowlist.Options{Deny: true}}
-	cmd := l.command("deny NAME LIST...", "keep names or addresses closed for one endpoint or --network",
+	cmd := l.command("deny NAME LIST...", "deny names or addresses for an endpoint or network",
 		denyHelp+subcmd.ListHelp, cobra.MinimumNArgs(1))
 	l.takeFiles(cmd)
 	return cmd
@@ -123,17 +123,17 @@ func (p *Program) policyDeny() *cobra.Command {
 
 func (p *Program) policyRevoke() *cobra.Command {
 	l := &listCommand{Program: p, action: specapi.ListRevoke, options: allowlist.Options{Idle: true}}
-	cmd := l.command("revoke NAME LIST...", "take entries or ports out of the list of one endpoint or --network",
+	cmd := l.command("revoke NAME LIST...", "remove entries or ports from an allow list",
 		revokeHelp+subcmd.ListHelp, cobra.MinimumNArgs(1))
 	l.takeFiles(cmd)
 	cmd.Flags().StringSliceVarP(&l.publish, "publish", "p", nil, "stop publishing this `PORT` of a job, written as for allow")
-	cmd.Flags().StringArrayVar(&l.denials, "deny", nil, "end the denials of this `LIST`; may be given again")
+	cmd.Flags().StringArrayVar(&l.denials, "deny", nil, "remove the denials in this `LIST`; repeatable")
 	return cmd
 }
 
 func (p *Program) policySet() *cobra.Command {
 	l := &listCommand{Program: p, action: specapi.ListSet}
-	cmd := l.command("set NAME -f FILE", "replace the list or policy of one endpoint or --network",
+	cmd := l.command("set NAME -f FILE", "replace the allow list or policy of an endpoint or network",
 		setHelp, cobra.ExactArgs(1))
 	cmd.Flags().StringArrayVarP(&l.paths, "filename", "f", nil, "file with the list or policy, - for standard input")
 	return cmd
@@ -141,7 +141,7 @@ func (p *Program) policySet() *cobra.Command {
 
 func (p *Program) policyRemove() *cobra.Command {
 	l := &listCommand{Program: p, action: specapi.ListRemove}
-	return l.command("remove NAME", "drop your changes of an endpoint's or --network's list and policy",
+	return l.command("remove NAME", "reset an endpoint or network to its initial list and policy",
 		removeHelp, cobra.ExactArgs(1))
 }
 

@@ -19,10 +19,10 @@ import (
 	"mknet/spec/endpoint"
 )
 
-const showHelp = `With -o list, show prints the entries of the list, and who wrote each. For a --network, the
-default is the entries alone. For an endpoint, it is the policy that mknetd has made of the list,
-with the list as a comment above it. set and the flag -f of a job take each form again, but
-a policy has no ports of localhost.
+const showHelp = `For an endpoint, show prints the policy that mknetd has compiled from the allow list,
+with the list as a comment above it. For a --network, it prints only the entries.
+With -o list, it prints the entries and who added each. You can pass each format to
+policy set or run -f, but the policy format omits the localhost ports.
 If replicas share the NAME, you see the policy of each.
 `
 
@@ -45,7 +45,7 @@ func (p *Program) policyShow() *cobra.Command {
 	form := listOutput{"yaml"}
 	cmd := asking(&cobra.Command{
 		Use:   "show NAME",
-		Short: "print the list and own policy of an endpoint, or a --network's list",
+		Short: "print the allow list or policy of an endpoint or network",
 		Long:  showHelp + exitHelp,
 		Args:  cobra.ExactArgs(1),
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
@@ -64,7 +64,7 @@ func (p *Program) policyShow() *cobra.Command {
 		}
 		return p.showOwn(cmd.Context(), c, found[0], form.output)
 	})
-	cmd.Flags().VarP(&form, "output", "o", "form of the output")
+	cmd.Flags().VarP(&form, "output", "o", "output format")
 	return orNetwork(cmd)
 }
 

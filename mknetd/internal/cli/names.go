@@ -28,14 +28,14 @@ from a running one. Neither loses a query.
 
 If you give serve flags for pools, directories or Kubernetes, repeat them here.
 
-Exit status: 0 stopped, or --check found no fault; 1 the resolver failed; 2 wrong
+Exit status: 0 stopped, or --check found no error; 1 the resolver failed; 2 wrong
 arguments or configuration.`
 
 func (p *Program) namesCommand() *cobra.Command {
 	var files subcmd.ConfigFlags
 	var check bool
 	cmd := &cobra.Command{
-		Use: "names", Short: "run the resolver for rules with domain names", Args: cobra.NoArgs, Long: namesHelp,
+		Use: "names", Short: "run the DNS resolver for rules with domain names", Args: cobra.NoArgs, Long: namesHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			origin := resolver.Origin{Version: p.Version, Source: files.Source(cmd)}
 			cfg, err := files.Load(cmd)

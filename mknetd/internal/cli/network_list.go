@@ -24,7 +24,7 @@ import (
 
 // orNetwork lets a command take --network in place of its first argument.
 func orNetwork(cmd *cobra.Command) *cobra.Command {
-	cmd.Flags().String("network", "", "in place of NAME: the list of this `NETWORK` of Docker or podman")
+	cmd.Flags().String("network", "", "act on this Docker or podman `NETWORK` instead of NAME")
 	withName := cmd.Args
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if !forNetwork(cmd) {

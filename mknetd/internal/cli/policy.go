@@ -27,9 +27,9 @@ func (p *Program) policyCommand() *cobra.Command {
 	group := &cobra.Command{Use: "policy", Short: "show and change allow lists and policies", RunE: needCommand}
 	group.AddCommand(p.policyApply(), p.policyGet(), p.policyDelete(),
 		p.policySet(), p.policyAllow(), p.policyDeny(), p.policyRevoke(), p.policyShow(), p.policyRemove(),
-		p.policyMode(specapi.ListLearn, "let one endpoint or --network reach every site, to learn its list"),
-		p.policyMode(specapi.ListAudit, "let one endpoint or --network reach every site, to try its list"),
-		p.policyMode(specapi.ListEnforce, "end learn or audit, and enforce the list"))
+		p.policyMode(specapi.ListLearn, "allow every site, and learn the allow list from the traffic"),
+		p.policyMode(specapi.ListAudit, "allow every site, and record what the allow list would deny"),
+		p.policyMode(specapi.ListEnforce, "leave learn or audit mode, and enforce the allow list"))
 	return group
 }
 
@@ -58,7 +58,7 @@ func (p *Program) policyApply() *cobra.Command {
 		}
 		return p.changed(strings.Join(paths, ", "), out, files.locate(err))
 	})
-	cmd.Flags().StringArrayVarP(&paths, "filename", "f", nil, "file with documents, - for standard input; may be given again")
+	cmd.Flags().StringArrayVarP(&paths, "filename", "f", nil, "file with documents, - for standard input; repeatable")
 	cmd.Flags().BoolVar(&dry, "dry-run", false, "check against the documents in force and change nothing")
 	return cmd
 }
@@ -151,7 +151,7 @@ func (p *Program) policyGet() *cobra.Command {
 			}
 		})
 	})
-	cmd.Flags().VarP(&form, "output", "o", "form of the output")
+	cmd.Flags().VarP(&form, "output", "o", "output format")
 	return cmd
 }
 
@@ -184,7 +184,8 @@ func (p *Program) policyDelete() *cobra.Command {
 		}
 		return p.changed(strings.Join(slices.Concat(args, paths), " "), out, err)
 	})
-	cmd.Flags().StringArrayVarP(&paths, "filename", "f", nil, "delete the documents of this file, - for standard input; may be given again")
+	cmd.Flags().StringArrayVarP(&paths, "filename", "f", nil,
+		"delete the documents of this file, - for standard input; repeatable")
 	return cmd
 }
 

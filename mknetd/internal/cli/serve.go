@@ -92,6 +92,6 @@ func (p *Program) purgeCommand() *cobra.Command {
 		},
 	}
 	files.Register(cmd, false)
-	cmd.Flags().BoolVar(&yes, "yes", false, "also cut off containers and children that still run")
+	cmd.Flags().BoolVar(&yes, "yes", false, "also disconnect containers and children that still run")
 	return cmd
 }

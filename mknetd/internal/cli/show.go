@@ -32,7 +32,7 @@ func (o *output) Set(s string) error {
 }
 
 func (o *output) register(cmd *cobra.Command) {
-	cmd.Flags().VarP(o, "output", "o", "form of the output")
+	cmd.Flags().VarP(o, "output", "o", "output format")
 }
 
 // isData is true for the forms that programs parse.

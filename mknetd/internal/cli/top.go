@@ -15,7 +15,7 @@ import (
 	"mknet/spec/endpoint"
 )
 
-const topHelp = `Top shows what each endpoint does in a second, the busiest first:
+const topHelp = `Top shows the activity of each endpoint per second, the busiest first:
 
   SENT, RECV  bytes from and to the endpoint
   FLOWS       new flows that were allowed
@@ -28,7 +28,7 @@ FLOWS and DENIED are "-" unless the endpoint is recorded (see mknetd flows --hel
 STATE ends in ",offline" if the shim of a child reports that it has no network.
 A narrow terminal shows fewer columns. The key s changes the order, and q quits.
 A pipe gets other columns: no names, FLOWS or DENIED, and the total of drops.
--o wide adds the missing ones. JSON and YAML have all endpoints, one object a page.
+-o wide adds the missing ones. JSON and YAML have all endpoints, one object per refresh.
 `
 
 // Indices of a topRow's totals and rates.
@@ -77,10 +77,10 @@ func (p *Program) topCommand() *cobra.Command {
 	var t top
 	form := output("table")
 	cmd := &cobra.Command{Use: "top", Short: "watch traffic, new flows and denials by endpoint", Args: cobra.NoArgs, Long: topHelp + exitHelp}
-	cmd.Flags().StringVar(&t.order, "sort", "bytes", "one of "+strings.Join(topOrders, ", "))
-	cmd.Flags().DurationVar(&t.interval, "interval", 2*time.Second, "time between two pages")
-	cmd.Flags().IntVar(&t.pages, "pages", 0, "end after this many pages (0: never)")
-	cmd.Flags().IntVar(&t.limit, "limit", 40, "endpoints on a page (0: all); without this flag a terminal is filled")
+	cmd.Flags().StringVar(&t.order, "sort", "bytes", "sort by one of "+strings.Join(topOrders, ", "))
+	cmd.Flags().DurationVar(&t.interval, "interval", 2*time.Second, "refresh interval")
+	cmd.Flags().IntVar(&t.pages, "pages", 0, "exit after this many refreshes (0: never)")
+	cmd.Flags().IntVar(&t.limit, "limit", 40, "endpoints to show (0: all); without this flag, top fills a terminal")
 	form.register(cmd)
 	return asking(cmd, func(cmd *cobra.Command, c *client.Client, _ []string) error {
 		if !slices.Contains(topOrders, t.order) || t.interval < 100*time.Millisecond {

@@ -17,14 +17,14 @@ import (
 	"mknet/spec/client"
 )
 
-const traceHelp = `Trace sends a packet from FROM to TO, and shows each station that it and its reply
+const traceHelp = `Trace sends a packet from FROM to TO, and shows each hook that it and its reply
 pass on this host: eBPF programs with the policy rule that decided, rules of
-iptables and nftables, and mk-shim for a child kernel. Below each station is the
+iptables and nftables, and mk-shim for a child kernel. Below each hook is the
 command that shows the rule. The first line has the result, and the last line has the
 verdict for scripts.
 
 FROM and TO are addresses or endpoints of this host: a job, a pod (web, or shop/web), a
-container ID, or the beginning of a generation. TO may also be an entry of a list: a
+container ID, or a prefix of a generation. TO may also be an entry of a list: a
 domain name, which means port 443, a URL, NAME:PORT/udp, NAME/icmp or localhost:PORT.
 An address or an endpoint without a port gets a ping. If the rules of FROM list a name,
 mknetd first sends a DNS query from FROM. If replicas share a name, each is traced, up
@@ -38,11 +38,11 @@ FROM, also for a job's --fail-on-denial and learning.
   mknetd trace -6 vm1 example.org:443
   mknetd trace --watch=1m 192.0.2.7 web:80    # waits for a packet from outside
 
-If trace has not seen where a packet ends, the verdict is UNKNOWN. Legacy iptables does
+If trace loses sight of the packet, the verdict is UNKNOWN. Legacy iptables does
 not show single packets: there, you see the rules of mknet that counted packets of any
 flow meanwhile.
 
-Exit status: 0 the packet passes; 1 it is dropped, or its end is unknown; 2 wrong
+Exit status: 0 the packet passes; 1 it is dropped, or its fate is unknown; 2 wrong
 arguments; 3 mknetd does not answer, or sudo failed; 4 mknetd refused, or cannot send.`
 
 func (p *Program) traceCommand() *cobra.Command {
@@ -63,11 +63,11 @@ func (p *Program) traceCommand() *cobra.Command {
 		}
 		return p.traceAll(cmd.Context(), c, req, targets, form)
 	})
-	cmd.Flags().StringVar(&req.Protocol, "proto", "", "tcp, udp or icmp")
-	cmd.Flags().BoolVarP(&req.IPv6, "ipv6", "6", false, "take the IPv6 addresses of endpoints and domain names")
+	cmd.Flags().StringVar(&req.Protocol, "proto", "", "protocol: tcp, udp or icmp")
+	cmd.Flags().BoolVarP(&req.IPv6, "ipv6", "6", false, "use the IPv6 addresses of endpoints and domain names")
 	cmd.Flags().DurationVar(&watch, "watch", 0, "send nothing, and wait this long for a packet")
 	cmd.Flags().Lookup("watch").NoOptDefVal = "10s"
-	cmd.Flags().VarP(&form, "output", "o", "form of the output")
+	cmd.Flags().VarP(&form, "output", "o", "output format")
 	return cmd
 }
 

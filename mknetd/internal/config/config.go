@@ -50,14 +50,14 @@ type Config struct {
 	NAT64Prefixes     []netip.Prefix  `json:"nat64Prefixes" example:"['2001:db8:64::/96']" doc:"prefixes of your NAT64 besides 64:ff9b::/96. For domain names and metadataAddresses, an address there counts as the IPv4 address in it"`
 	HostAccess        endpoint.Access `json:"hostAccess" example:"allow" doc:"whether child kernels may connect to this host: deny or allow"`
 	PodAccess         endpoint.Access `json:"podAccess" example:"allow" doc:"whether child kernels may connect to each other and to pods: deny or allow. mk-cni uses its own key instead"`
-	RoutedFrom        []netip.Prefix  `json:"routedFrom" example:"[192.0.2.0/24]" doc:"networks that may connect to the addresses of masqueraded pods. All others reach only published ports. In a cluster, all may"`
+	RoutedFrom        []netip.Prefix  `json:"routedFrom" example:"[192.0.2.0/24]" doc:"networks that may connect to the addresses of masqueraded pods. All others reach only published ports. In a cluster, every network may connect"`
 	PodPath           string          `json:"podPath" example:"host" doc:"path of packets between two pods of this host: direct, or host, which is slower but passes your iptables and nftables rules"`
 	NeighbourShare    string          `json:"neighbourShare" example:"all" doc:"endpoints with a quota in the host's neighbour table: all, or sandboxes (children, micro-VMs, and pods with hostAccess deny, a domain name, or egressDefault reject or audit)"`
 	TCX               string          `json:"tcx" example:"always" doc:"whether new pods get their eBPF programs by tcx, which the egress limit of the plugin bandwidth needs: auto (if the CNI configuration has that plugin), always or never"`
 	NodeProbes        endpoint.Access `json:"nodeProbes" example:"allow" doc:"whether this host reaches endpoints in spite of their policy, for health checks: deny or allow"`
 	ConnectionLimit   int             `json:"connectionLimit" example:"20000" doc:"hard limit for the conntrack entries of one endpoint, finished flows included (0: none)"`
 	Quarantine        time.Duration   `json:"quarantine" example:"2m" doc:"how long mknetd avoids reusing a freed address, unless no other is free"`
-	ShimGrace         time.Duration   `json:"shimGrace" example:"10s" doc:"how long a DEL waits for a child's shim to end. Then the shim loses the TUN, and mknetd kills a mk-shim that does not end"`
+	ShimGrace         time.Duration   `json:"shimGrace" example:"10s" doc:"how long a DEL waits for a child's shim to exit. Then the shim loses the TUN, and mknetd kills a mk-shim that keeps running"`
 	AuditInterval     time.Duration   `json:"auditInterval" example:"1m" doc:"how often mknetd reconciles the firewall and each endpoint (0: never). It checks at most five endpoints a second"`
 	MetricsAddress    string          `json:"metricsAddress" example:"127.0.0.1:9464" doc:"address and port that serve /metrics, /healthz and /readyz. Outside Kubernetes it must be a loopback address (default: none; in Kubernetes $METRICS_IP and $METRICS_PORT)"`
 	Names             Names           `json:"names"`
@@ -74,16 +74,16 @@ type Config struct {
 
 // Kubernetes configures this host as a node of a cluster.
 type Kubernetes struct {
-	Kubeconfig   string   `json:"kubeconfig" example:"/etc/mknetd/kubeconfig" doc:"kubeconfig of this node's cluster, with the rights of the ClusterRole mknet (default: the service account, if mknetd runs as a pod)"`
+	Kubeconfig   string   `json:"kubeconfig" example:"/etc/mknetd/kubeconfig" doc:"kubeconfig of this node's cluster, with the permissions of the ClusterRole mknet (default: the service account, if mknetd runs as a pod)"`
 	Node         string   `json:"node" example:"worker-1" doc:"name of this node (default: $NODE_NAME, else the host name)"`
-	Routes       string   `json:"routes" example:"vxlan" doc:"how packets reach pods of other nodes: vxlan, or direct if the network carries addresses of pods"`
+	Routes       string   `json:"routes" example:"vxlan" doc:"how packets reach pods of other nodes: vxlan, or direct if your network routes pod addresses"`
 	VXLANPort    int      `json:"vxlanPort" example:"8472" doc:"UDP port of the tunnel, the same on all nodes"`
 	IPv6         bool     `json:"ipv6" example:"true" doc:"whether new pods also get an address of the node's IPv6 pod range"`
 	ChildClasses []string `json:"childClasses" example:"[multikernel, firecracker]" doc:"RuntimeClasses for pods that are child kernels"`
 
 	ClusterDomain string `json:"clusterDomain" example:"corp.example" doc:"kubelet's cluster domain, which completes the names of Services in allow lists"`
 
-	Encrypt       string         `json:"encrypt" example:"require" doc:"WireGuard around the tunnel: never, prefer (where it works) or require (else drop)"`
+	Encrypt       string         `json:"encrypt" example:"require" doc:"WireGuard encryption between nodes: never, prefer (where it works) or require (else drop)"`
 	WireGuardPort int            `json:"wireguardPort" example:"9110" doc:"UDP port of WireGuard, the same on all nodes"`
 	ClusterCIDRs  []netip.Prefix `json:"clusterCIDRs" example:"[10.244.0.0/16]" doc:"ranges from which nodes get their pod ranges. mknetd refuses packets to these addresses unless a known node has them"`
 }
@@ -97,8 +97,8 @@ func (k Kubernetes) Enabled() bool {
 type TCP struct {
 	Address     string `json:"address" example:"192.0.2.7:9465" doc:"host:port of the TCP listener (mutual TLS)"`
 	Certificate string `json:"certificate" example:"/etc/mknetd/tls.crt" doc:"PEM file with mknetd's certificate"`
-	Key         string `json:"key" example:"/etc/mknetd/tls.key" doc:"PEM file with its key"`
-	ClientCA    string `json:"clientCA" example:"/etc/mknetd/callers.crt" doc:"PEM file with the CAs of callers"`
+	Key         string `json:"key" example:"/etc/mknetd/tls.key" doc:"PEM file with the certificate's private key"`
+	ClientCA    string `json:"clientCA" example:"/etc/mknetd/callers.crt" doc:"PEM file with the CAs of client certificates"`
 }
 
 // Log configures the log on standard error.

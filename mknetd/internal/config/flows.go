@@ -11,7 +11,7 @@ const (
 type Flows struct {
 	Record  string `json:"record" example:"all" doc:"endpoints that get flow records: all, none, or sandboxes (those with a policy of their own, a domain name, or egressDefault reject or audit)"`
 	File    string `json:"file" example:"/var/log/mknet/flows.jsonl" doc:"file that gets all flow records as JSON lines"`
-	FileMiB int    `json:"fileMegabytes" example:"500" doc:"size in MiB at which mknetd renames that file to FILE.old"`
+	FileMiB int    `json:"fileMegabytes" example:"500" doc:"size in MiB at which mknetd rotates flows.file to FILE.old"`
 }
 
 func (c Flows) check(f *faults) {

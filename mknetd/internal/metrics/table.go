@@ -29,7 +29,7 @@ type Metric struct {
 // have more (go_..., process_...). A test compares the table with docs/reference.md and
 // with the exported metrics.
 var Table = []Metric{
-	{"mknet_api_call_duration_seconds", Histogram, []string{"route"}, "Duration of calls, with waiting and without streams.", "route: about 25, buckets: 8"},
+	{"mknet_api_call_duration_seconds", Histogram, []string{"route"}, "Duration of API calls, including time in the queue. Streams do not count.", "route: about 25, buckets: 8"},
 	{"mknet_api_calls_total", Counter, []string{"route", "code"}, "Answered calls by route and error code (OK: no error).", "route: about 25, code: 11"},
 	{"mknet_audit_duration_seconds", Summary, nil, "Time that mknetd takes to reconcile the firewall and other shared objects.", ""},
 	{"mknet_audit_failures_total", Counter, nil, "Failed attempts to reconcile the shared objects.", ""},
@@ -45,7 +45,7 @@ var Table = []Metric{
 	{"mknet_datapath_packets_total", Counter, []string{"outcome"}, "Frames in the eBPF programs of endpoints, by outcome: peer and redirect (directly to a pod of this node), stack (to the host stack), delivered (from the host stack), arp, other, and drop-... with the reason. A GSO frame counts once.", "outcome: 16"},
 	{"mknet_deferred_del_oldest_age_seconds", Gauge, nil, "Age of the oldest deferred DEL; 0 if there is none.", ""},
 	{"mknet_deferred_dels", Gauge, nil, "DELs in the queue of mk-cni.", ""},
-	{"mknet_degraded_endpoints", Gauge, []string{"mode"}, "READY endpoints with a fault that mknetd has not been able to repair.", "4"},
+	{"mknet_degraded_endpoints", Gauge, []string{"mode"}, "READY endpoints that mknetd could not repair.", "4"},
 	{"mknet_dual_stack_endpoints", Gauge, nil, "READY endpoints with an IPv6 address. The other metrics count both families together.", ""},
 	{"mknet_egress_info", Gauge, []string{"link", "address"}, "Always 1; the labels have the first uplink. Absent if there is none.", ""},
 	{"mknet_encryption_peers", Gauge, []string{"state"}, "Other nodes, by the state of the tunnel to them: encrypted, clear (under prefer) or blocked (under require). Absent without kubernetes.encrypt.", "3"},
@@ -56,10 +56,10 @@ var Table = []Metric{
 	{"mknet_ipv6_egress_info", Gauge, []string{"link"}, "Always 1; the label has the uplink for IPv6. Absent if there is none, or if IPv6 is off.", ""},
 	{"mknet_policy_flow_entries", Gauge, nil, "Entries of admitted flows, as last collected (every 30 s); 262,144 fit, two for each flow.", ""},
 	{"mknet_policy_flow_largest_share_ratio", Gauge, nil, "Fill level of the fullest TCP quota or hard limit for admitted flows. At 1, replies to that endpoint's new or idle connections may be dropped.", ""},
-	{"mknet_policy_flow_overflow_entries", Gauge, nil, "Entries of flows beyond the quotas; 262,144 fit (131,072 with up to 4 CPUs), then the longest idle ones go.", ""},
+	{"mknet_policy_flow_overflow_entries", Gauge, nil, "Entries in the overflow table for flows beyond the quotas, two for each flow.", ""},
 	{"mknet_neighbour_drops_total", Counter, nil, "Packets that were dropped because their endpoint had used up its quota in the neighbour table.", ""},
 	{"mknet_policy_packets_total", Counter, []string{"reason"}, "Packets of endpoints with policies, by reason. A packet may have several reasons.", "reason: about 15"},
-	{"mknet_pool_addresses", Gauge, []string{"pool", "use"}, "Addresses of a pool: used, resting (for the time of quarantine after use) and free.", "pool: at most 65 (the children's is \"\"), use: 3"},
+	{"mknet_pool_addresses", Gauge, []string{"pool", "use"}, "Addresses of a pool: used, resting (in quarantine after use) and free.", "pool: at most 65 (the children's is \"\"), use: 3"},
 	{"mknet_pump_bytes_total", Counter, []string{"direction"}, "Bytes of the packets in mknet_pump_packets_total.", "2"},
 	{"mknet_pump_dropped_packets_total", Counter, []string{"reason"}, "Packets from children that shims did not deliver. The reason backlog_full counts packets to children.", "reason: at most 65"},
 	{"mknet_pump_packets_total", Counter, []string{"direction"}, "Packets that shims have reported to this mknetd, from children and to them.", "2"},

@@ -20,10 +20,10 @@ import (
 	"mknet/mknetd/internal/system/exitstatus"
 )
 
-const childCheckHelp = `Check proves that this host and a launcher can give child kernels their network. It
-makes endpoints with mk-cni, and boots three children, one after the other. It tests
+const childCheckHelp = `Check tests whether this host and a launcher can give child kernels a network. It
+creates endpoints with mk-cni, and boots three children, one after the other. It tests
 traffic, a paused and a killed shim, a power cut, isolation and the cleanup. It prints
-each verdict at once, and then the boot time, the speed and the round trip.
+the result of each step, and then the boot time, throughput and round-trip time.
 
   mknetd child check
   mknetd child check web --kerf --report check.txt
@@ -35,16 +35,16 @@ Run it as root, beside a running mknetd. It sends nothing off the host, changes 
 other endpoint, and restarts no daemon.
 
 LAUNCHER and its placeholders are those of mknetd child run. Without a launcher, check
-takes that of mknetd run --child. The child needs only an mk-agent of this release.
+uses QEMU as mknetd run --child does. The child needs only mk-agent of this release.
 It loses power without a shutdown, so give it no writable disk that you need.
 
-With --kerf, NAME is an idle instance of kerf create, and the words after -- are options
-of kerf load. Without such words, check boots the host's kernel with a new initramfs.
+With --kerf, NAME is an idle instance from kerf create, and the arguments after -- go
+to kerf load. Without such arguments, check boots the host's kernel with a new initramfs.
 
-With -o json or yaml, the verdicts go to standard error, and the result follows.
+With -o json or yaml, progress goes to standard error, and the result to standard output.
 
-The file of --report also has versions and the kernel's log, but no tokens. It is
-synced before each step, so it names a step that has reset the host.
+The --report file also has versions and the kernel log, but no tokens. It is synced
+before each step, so if the host resets, the file shows which step was running.
 
 Exit status: 0 all steps have passed; 1 a step has failed or has not run; 2 wrong
 arguments, or a program is missing; 128 plus a signal that has interrupted the check.`
@@ -81,9 +81,9 @@ func CheckCommand(out subcmd.Output, form Form) *cobra.Command {
 	flags.StringVar(&o.child.exec.kernel, "kernel", "", kernelHelp+" (default without a launcher: the host's)")
 	flags.BoolVar(&o.child.exec.strict.on, "strict", false, "run the launcher in the sandbox of mknetd run --strict")
 	form.Register(cmd)
-	flags.StringVar(&o.report, "report", "", "write the verdicts, versions and the kernel's log to this `FILE`")
-	flags.DurationVar(&o.stepTimeout, "step-timeout", 2*time.Minute, "fail a step that takes longer, apart from its boot")
-	flags.DurationVar(&o.transferTime, "transfer-time", 10*time.Second, "length of the long transfer")
+	flags.StringVar(&o.report, "report", "", "write the results, versions and kernel log to this `FILE`")
+	flags.DurationVar(&o.stepTimeout, "step-timeout", 2*time.Minute, "timeout of each step, not counting the boot")
+	flags.DurationVar(&o.transferTime, "transfer-time", 10*time.Second, "duration of the throughput test")
 	return cmd
 }
 

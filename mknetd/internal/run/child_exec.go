@@ -27,18 +27,18 @@ type execFlags struct {
 }
 
 func (f *execFlags) register(flags *pflag.FlagSet) {
-	flags.String("exec", "", "run this `COMMAND` in the child, with our input, output and signals")
+	flags.String("exec", "", "run this `COMMAND` in the child, with your stdio and signals")
 	flags.StringArrayVarP(&f.env, "env", "e", nil,
-		"give the job the variable `NAME[=VALUE]`; without a value it gets ours, which ps does not show")
+		"set the job's environment variable `NAME[=VALUE]`; NAME alone passes your value without showing it in ps")
 	flags.StringVarP(&f.user, "user", "u", "",
 		"run the job as USER or UID[:GID] (default: root; with --strict as for mknetd run)")
-	flags.StringVarP(&f.dir, "workdir", "w", "", "start the job in this `DIRECTORY` (default: /; with --strict ours)")
+	flags.StringVarP(&f.dir, "workdir", "w", "", "the job's working `DIRECTORY` (default: /; with --strict yours)")
 	f.strict.register(flags,
-		"give the job the files, variables and user of mknetd run --strict, and run the launcher in that sandbox")
+		"give the job the files, environment and user of mknetd run --strict, and run the launcher in that sandbox")
 	flags.StringVar(&f.kernel, "kernel", "", kernelHelp+", for {kernel} and {initrd}")
 }
 
-const kernelHelp = "boot this `KERNEL`: its file, its unpacked package, or a release in /boot"
+const kernelHelp = "boot this `KERNEL`: an image file, an unpacked package, or a release in /boot"
 
 // read splits the command of --exec into words, and checks the other flags.
 func (f *execFlags) read(flags *pflag.FlagSet) (err error) {

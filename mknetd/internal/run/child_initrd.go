@@ -17,18 +17,18 @@ import (
 const childInitrdHelp = `Initrd writes an initramfs for a child kernel to standard output. It has mk-agent as
 /init, the kernel's modules for TUN and vsock, and COMMAND with its libraries. The
 agent starts COMMAND once the network is up. Initrd needs neither root nor a daemon.
-It prints the memory that the child needs to boot the archive.
+It prints the memory that the child needs to boot this initramfs.
 
   mknetd child initrd -- /app/server --port 80 > child.cpio
   mknetd child initrd --add /etc/ssl/certs/ca-certificates.crt -- curl https://example.org > child.cpio
   mknetd child initrd --append -- /app/server >> initrd.img
 
-Use --append if the child has an image with its own files. The archive then has no
-programs or libraries of this host, and is compressed. Join it to an initramfs with
+Use --append if the child has an image with its own files. The output then has no
+programs or libraries of this host, and is compressed. Append it to your initramfs with
 >>. Without COMMAND it has no /init: the image's init runs "/mknet/mk-agent run &",
 and waits for the link mkn0 before a switch_root.
 
-Exit status: 0 success; 1 the archive could not be written; 2 wrong arguments, or a
+Exit status: 0 success; 1 the initramfs could not be written; 2 wrong arguments, or a
 file or module is missing. A missing COMMAND is only a warning: an image may have it.`
 
 // InitrdCommand returns `mknetd child initrd`.
@@ -49,14 +49,14 @@ func InitrdCommand(out subcmd.Output) *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringArrayVar(&options.Add, "add", nil,
 		"add a file, a program with its libraries, or a directory as it is: `PATH[=TARGET]`")
-	flags.BoolVar(&options.Append, "append", false, "make an archive for an image with its own files")
+	flags.BoolVar(&options.Append, "append", false, "write an addition to an existing image's initramfs")
 	flags.BoolVar(&options.Jobs, "jobs", false,
 		"let the agent take a job from any runtime; child run --exec needs this only with --append")
 	flags.StringVar(&options.Kernel, "kernel", "",
 		"`RELEASE` of the child's kernel, its file, or a directory with its modules (default: the running kernel)")
 	flags.StringSliceVar(&options.Modules, "module", nil,
 		"also load the module `NAME`, such as ext4, or a module's file, such as ./daxfs.ko")
-	flags.BoolVar(&options.NoModules, "no-modules", false, "the child's kernel has TUN and vsock built in")
+	flags.BoolVar(&options.NoModules, "no-modules", false, "omit the kernel's modules, if TUN and vsock are built in")
 	return cmd
 }
 

@@ -19,7 +19,7 @@ import (
 	"mknet/spec/endpoint"
 )
 
-const childRunHelp = `Run gives a child kernel its network, starts it, and removes everything when it ends.
+const childRunHelp = `Run gives a child kernel its network, boots it, and cleans up when it stops.
 The child reaches only the domains that you allow. Afterwards run lists what was denied.
 
   mknetd child initrd -- /app/server > child.cpio
@@ -30,33 +30,33 @@ The child reaches only the domains that you allow. Afterwards run lists what was
       --kernel=vmlinuz --initrd=any.cpio > results.tar
 
 Run it as root. LAUNCHER is the program that boots the child, such as QEMU. It must
-stay in the foreground. In its arguments:
+stay in the foreground. Run replaces these placeholders in its arguments:
 
-  {cmdline}    stands for the child's name and token. Put it into the kernel's
-               command line
-  {cid}        stands for the child's vsock address: a free one, or that of --agent
-  {vhostfd}    stands for an open /dev/vhost-vsock. Since Linux 7.0 it keeps the child
+  {cmdline}    the child's name and token. Put it on the kernel command line
+  {cid}        the child's vsock address: a free one, or the one in --agent
+  {vhostfd}    a descriptor of /dev/vhost-vsock. Since Linux 7.0 it isolates the child
                from the host's vsock listeners. If LAUNCHER is QEMU, run adds it
-  {file:PATH}  stands for a private copy of that file, with these marks replaced. For
+  {file:PATH}  a private copy of that file, with these placeholders replaced. For
                Firecracker's jailer, the copy is in the jail
   {kernel}, {initrd}
-               stand for the file of --kernel, and for an archive with mk-agent for it
+               the kernel that --kernel selects, and a matching initramfs with mk-agent
   {virtiofs}, {virtiofs-writable}, {vhost-user-vsock}
-               with --strict, stand for the sockets of virtiofsd and vhost-device-vsock,
-               which run starts. mknetd run --child --print-command shows their use
+               with --strict, the sockets of virtiofsd and vhost-device-vsock, which
+               run starts. mknetd run --child --print-command shows how to use them
 
-With --kerf, NAME is an instance of kerf create, and the words after -- are options of
-kerf load. Such a child halts if it reboots. If another child reboots by itself, run
-starts it again with a new token.
+With --kerf, NAME is an instance from kerf create, and the arguments after -- go to
+kerf load. Such a child halts if it reboots. With other launchers, run restarts a
+rebooted child with a new token.
 
---exec sends a job to the child, in place of the archive's command. It gets our input,
-output and terminal. Signals go to either; a second one cuts the power.
+--exec runs a job in the child instead of the command in the initramfs. The job gets
+your stdin, stdout, stderr and terminal. Run forwards the first signal to the job or
+command, and powers the child off at the second.
 
 ` + subcmd.ListHelp + `
 Exit status: that of the child's command, if mk-agent has started one, else that of the
 launcher; 122 the child has crashed, or was powered off without a shutdown; 123 a denial
-under --fail-on-denial; 125 run failed, or the child was never online; 128 plus a signal
-that has cut the power.`
+under --fail-on-denial; 125 run failed, or the child was never online; 128 plus the number
+of a signal that made run power the child off.`
 
 // childOptions describe a child. `mknetd child run` reads them from its arguments, and `run --child` fills them in.
 type childOptions struct {
@@ -90,8 +90,8 @@ func ChildCommand(out subcmd.Output) *cobra.Command {
 }
 
 func (f *childOptions) registerAll(cmd *cobra.Command) {
-	f.register(cmd, "let the host's localhost reach this TCP `PORT` of the child; "+
-		"also HOSTPORT:PORT, ADDRESS:HOSTPORT:PORT, or with --exec auto")
+	f.register(cmd, "publish this TCP `PORT` of the child on the host's localhost; "+
+		"also HOSTPORT:PORT, ADDRESS:HOSTPORT:PORT, or auto with --exec")
 	flags := cmd.Flags()
 	f.exec.register(flags)
 	f.registerMachine(flags)
@@ -104,16 +104,16 @@ func (f *childOptions) registerMachine(flags *pflag.FlagSet) {
 		"`URL` of the child's mk-agent: hvsock:///PATH:1023 for Firecracker and Cloud Hypervisor, vsock://CID:1023 for QEMU without {cid}")
 	flags.BoolVar(&f.kerf, "kerf", false, "boot the instance NAME of Multikernel Linux with kerf")
 	flags.BoolVar(&f.shareVsock, "share-vsock", false,
-		"leave the child on the host's vsock, where each can dial the other's listeners")
+		"do not isolate vsock, so that host and child can connect to each other's listeners")
 	flags.DurationVar(&f.bootTimeout, "boot-timeout", defaultBootTimeout, bootTimeoutHelp)
 }
 
 // The time limits of a child, also under `run --child`.
 const (
 	defaultBootTimeout = 2 * time.Minute
-	bootTimeoutHelp    = "stop a child that is not online after this time; 0 waits for ever"
+	bootTimeoutHelp    = "stop a child that is not online after this time; 0 means no timeout"
 	defaultStopTimeout = 10 * time.Second
-	stopTimeoutHelp    = "cut the power if the command has not ended this long after a signal"
+	stopTimeoutHelp    = "power the child off if the command still runs this long after a signal"
 )
 
 // start runs twice: in the user's process, and then in the supervisor.

@@ -28,17 +28,17 @@ type policyFlags struct {
 }
 
 func (f *policyFlags) register(flags *pflag.FlagSet) {
-	flags.StringArrayVar(&f.allow, "allow", nil, "allow the entries of this `LIST`; may be given again")
+	flags.StringArrayVar(&f.allow, "allow", nil, "allow the entries of this `LIST`; repeatable")
 	flags.BoolVar(&f.private, "private", false, subcmd.PrivateHelp)
 	flags.StringArrayVarP(&f.paths, "filename", "f", nil,
-		"read a LIST, or a policy as for policy set, from this `FILE`; may be given again")
+		"read a LIST, or a policy as for policy set, from this `FILE`; repeatable")
 	flags.BoolVar(&f.learn, "learn", false,
-		"allow every site, and print the policy that the job needed; its own output goes to standard error")
+		"allow every site, and print the policy that the job needed; the job's output goes to stderr")
 	flags.StringVar(&f.learnInto, "learn-into", "",
 		"allow every site, and add the entries that the job needed to the list in this `FILE`")
 	flags.BoolVar(&f.audit, "audit", false, "allow every site, and list what would have been denied")
 	flags.StringArrayVar(&f.deny, "deny", nil,
-		"keep the entries of this `LIST` closed, whatever allows them, and leave them out of the summary, learning and --fail-on-denial")
+		"always deny the entries of this `LIST`, and omit them from the summary, learning and --fail-on-denial")
 }
 
 // listFiles returns the files that decide what a later run may reach.

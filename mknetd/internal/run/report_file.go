@@ -27,7 +27,7 @@ type reportFlags struct {
 
 func (f *reportFlags) register(flags *pflag.FlagSet) {
 	flags.BoolVar(&f.failOnDenial, "fail-on-denial", false,
-		"end with status 123 if the job succeeds, but something was denied")
+		"exit with status 123 if the job succeeds, but something was denied")
 	flags.StringVar(&f.path, "report", "", "write what was allowed and denied to this `FILE`")
 	flags.StringVar(&f.format, "report-format", "",
 		"json or markdown (default: markdown if FILE ends with .md, else json)")

@@ -24,14 +24,14 @@ network and all processes of the command.
   mknetd run --child -f allowed.txt -- make deps
   mknetd run --allow localhost:5432 -p 3000 -- npm run dev
 
-Start it as yourself: it calls sudo, and the command keeps your PATH and variables.
+Start it as your own user: it calls sudo, and the command keeps your environment.
 The command cannot use sudo, mknetd, D-Bus or Docker. But without --strict it can
-change your files and use programs such as tmux, which lead around the list.
---child is --strict in a kernel of its own, which QEMU boots.
-The command finds its denials and bounds in the file that MKNET_DENIALS names.
+change your files, and bypass the allow list through programs such as tmux.
+--child adds a kernel of its own to the sandbox of --strict, and boots it in QEMU.
+The file $MKNET_DENIALS tells the command what was blocked and what it may access.
 
 ` + subcmd.ListHelp + `
-Exit status: that of the command, or 128 plus the signal that ended it; 122 the kernel of
+Exit status: that of the command, or 128 plus the signal that killed it; 122 the kernel of
 --child has crashed; 123 a denial under --fail-on-denial; 125 run failed; 126 the command
 cannot start; 127 it does not exist.`
 
@@ -70,14 +70,14 @@ func Command(out subcmd.Output) *cobra.Command {
 }
 
 func (f *runFlags) registerAll(cmd *cobra.Command) {
-	f.register(cmd, "let the host's localhost reach this TCP `PORT` of the command; "+
+	f.register(cmd, "publish this TCP `PORT` of the command on the host's localhost; "+
 		"also HOSTPORT:PORT, ADDRESS:HOSTPORT:PORT, or auto for each port on which it listens")
 	flags := cmd.Flags()
 	flags.SetInterspersed(false) // later flags are the command's
 	flags.StringArrayVar(&f.sockets, "allow-socket", nil,
-		"do not hide the Unix socket at this `PATH`; the command can then use its service to get around the list")
+		"do not hide the Unix socket at this `PATH`; the command can then use its service to bypass the allow list")
 	f.strict.register(flags,
-		"keep only the command's changes to the working directory, and let it reach no Unix socket of the host")
+		"sandbox the command: keep only its changes to the working directory, and block the host's Unix sockets")
 	f.child.register(flags)
 	flags.StringVar(&f.caller, callerFlag, "", "")
 	cmd.Flag(callerFlag).Hidden = true
@@ -86,7 +86,7 @@ func (f *runFlags) registerAll(cmd *cobra.Command) {
 			"with --child, root is root only in the child")
 	flags.StringVar(&f.name, "name", "",
 		"name of the endpoint, for other commands (default: run- and random letters)")
-	flags.StringVar(&f.pool, "pool", "", "pool that gives the address (default: that of pods)")
+	flags.StringVar(&f.pool, "pool", "", "address pool (default: the pool for pods, else childPool)")
 }
 
 var errNoCommand = errors.New("name a command: mknetd run --allow example.org -- curl https://example.org")

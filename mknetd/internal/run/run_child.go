@@ -47,12 +47,12 @@ const (
 var presetOnly = []string{"child", "kernel", "memory", "cpus", "print-command", "name", "strict", callerFlag}
 
 func (f *presetFlags) register(flags *pflag.FlagSet) {
-	flags.BoolVar(&f.on, "child", false, "run the command in a kernel of its own, with the files of --strict")
+	flags.BoolVar(&f.on, "child", false, "run the command in its own kernel, in the sandbox of --strict")
 	flags.StringVar(&f.kernel, "kernel", "", "with --child, "+kernelHelp+" (default: the host's)")
 	flags.StringVar(&f.memory, "memory", "",
-		"with --child, the `SIZE` of its memory, such as 512M or 8G (default: half of the host's, at most 4G)")
-	flags.StringVar(&f.cpus, "cpus", "", "with --child, give it `N` CPUs (default: the host's, at most 8; without KVM 1)")
-	flags.BoolVar(&f.print, "print-command", false, "with --child, only print the mknetd child run that does the same")
+		"with --child, the child's memory `SIZE`, such as 512M or 8G (default: half of the host's, at most 4G)")
+	flags.StringVar(&f.cpus, "cpus", "", "with --child, use `N` CPUs (default: the host's, at most 8; without KVM 1)")
+	flags.BoolVar(&f.print, "print-command", false, "with --child, print the equivalent mknetd child run, and exit")
 	flags.DurationVar(&f.bootTimeout, "boot-timeout", defaultBootTimeout,
 		"with --child, "+bootTimeoutHelp+"; without KVM the default is "+emulatedBootTimeoutText)
 	flags.DurationVar(&f.stopTimeout, "stop-timeout", defaultStopTimeout, "with --child, "+stopTimeoutHelp)

@@ -19,7 +19,7 @@ var FlagKeys = sync.OnceValue(func() []config.Key { return append(config.Keys(),
 
 // Register adds --config and --socket, or the flags of all keys.
 func (f *ConfigFlags) Register(cmd *cobra.Command, everyKey bool) {
-	cmd.Flags().StringVar(&f.Path, "config", config.DefaultFile, "configuration file; the default one may be missing")
+	cmd.Flags().StringVar(&f.Path, "config", config.DefaultFile, "configuration file; the default file is optional")
 	for _, k := range FlagKeys() {
 		if everyKey || k.Name == "socket" {
 			cmd.Flags().String(k.Flag, "", k.Doc+" (key "+k.Name+")")

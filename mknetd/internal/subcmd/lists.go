@@ -26,7 +26,7 @@ const ListHelp = `A LIST (allow list) has entries, separated by commas, spaces o
 `
 
 // PrivateHelp describes the flag --private.
-const PrivateHelp = "let the allowed names have private addresses, too"
+const PrivateHelp = "also accept private addresses for the allowed names"
 
 // fileName has only endings that are no top-level domains.
 var fileName = lazyre.New(`^[\w.-]+\.(txt|list|lst|ya?ml|json|csv|conf)$`)
