@@ -13,8 +13,7 @@ const (
 	otherSite     = "other.demo.test"
 )
 
-// network is the CNI file of the article "Introducing CNI to a Multikernel Linux Runtime".
-// It must work unchanged.
+// network is a CNI configuration for the runtime multikernel-linux-expt. It must work unchanged.
 //
 //go:embed multikernel.conf
 var network string

@@ -12,7 +12,7 @@ import (
 // TestTroubleshooting runs the blocks of the page, and each command of the table for ip and iptables,
 // on a host with the child "web".
 func TestTroubleshooting(t *testing.T) {
-	const page, article = "../../../docs/troubleshooting.md", "../../../spec/article.md"
+	const page, reference = "../../../docs/troubleshooting.md", "../../../docs/reference/diagnosis.md"
 	netlab.Clean(t)
 	netlab.Uplink(t, 1500)
 	install(t)
@@ -44,16 +44,17 @@ func TestTroubleshooting(t *testing.T) {
 		`(?s)169\.254\.169\.254 .*-j REJECT.*not the verdict.*-j ACCEPT`,
 		`-o ` + netlab.UplinkName + ` -j RETURN\n.*verdict: .*-j DROP`,
 	}
-	text, err := os.ReadFile(article)
+	text, err := os.ReadFile(reference)
 	netlab.Must(t, err)
-	_, table, _ := strings.Cut(string(text), "| the article runs |")
-	rows := strings.Split(strings.TrimSpace(table), "\n")[2:]
+	_, table, _ := strings.Cut(string(text), "| command | shows |")
+	table, _, _ = strings.Cut(table, "\n\n")
+	rows := strings.Split(table, "\n")[2:]
 	if len(rows) != len(shows) {
 		t.Fatalf("the table has %d rows, and the test knows %d", len(rows), len(shows))
 	}
-	variables := Blocks(t, article, "set these variables", "sh")
+	variables := Blocks(t, reference, "", "sh")
 	for i, row := range rows {
-		command := strings.Trim(strings.Split(row, "|")[2], " `")
+		command := strings.Trim(strings.Split(row, "|")[1], " `")
 		out := netlab.Output(t, "bash", "-euc", variables+command)
 		if !regexp.MustCompile(shows[i]).MatchString(out) {
 			t.Errorf("%s does not show %s:\n%s", command, shows[i], out)
