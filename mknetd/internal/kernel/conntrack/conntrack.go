@@ -1,6 +1,3 @@
-// Package conntrack counts and removes conntrack entries of an endpoint's address. An
-// old entry would redirect packets of the address's next endpoint (CNI plugins issue
-// 123).
 package conntrack
 
 import (
