@@ -36,13 +36,12 @@ steps_of() { # NAME...
 programs='mk-cni mknetd mk-agent shim spec internal'
 suites="$programs scripts tests/lab tests/node tests/slow tests/bench tests/real/install"
 readme='blocks:README.md'
-guests="tests/real/twokernel $readme blocks:docs/child-kernels.md blocks:docs/reference/children.md"
-guests+=' blocks:docs/child-check.md page:docs/pictures/denial.txt'
+guests="tests/real/twokernel $readme blocks:docs/child-kernels.md page:docs/pictures/denial.txt"
 hosts='scripts/demo tests/node/hostile mknetd/internal/cluster'
 vms='scripts/demo tests/node/lifecycle tests/node/docs blocks:docs/micro-vms.md'
 callers="tests/real/callers $readme blocks:docs/install.md blocks:docs/containers.md"
 engines='tests/real/callers/engines blocks:docs/docker.md blocks:docs/reference/docker.md'
-cluster='tests/real/kubernetes blocks:docs/kubernetes.md blocks:docs/pods.md blocks:docs/reference/kubernetes.md'
+cluster='tests/real/kubernetes blocks:docs/kubernetes.md blocks:docs/pods.md'
 
 step lint quick,gate 6 . 'make -j2 build setup bpf-tools && make lint lint-ci' # apt downloads while Go compiles
 step demo quick 1 '' 'KVM=no make demo' # a result must not depend on the machine's hypervisor

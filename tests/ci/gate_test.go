@@ -44,6 +44,22 @@ done`
 	}
 }
 
+// The gate must repeat each test that reads a changed page. The tables of reference.md do not count, because they are
+// generated from the code.
+func TestEachReaderOfAPageIsRepeated(t *testing.T) {
+	const script = `cd "$0"; . .ci/steps.sh
+page='\b(docs|spec)/[a-z/-]+\.md"'
+for file in $(grep -rlE --include '*.go' --exclude-dir docs "$page" tests/{node,slow,real}); do
+	grep -q 'suite\.Page(' $file && continue
+	for read in $(grep -oE "$page" $file | tr -d '"' | grep -vx docs/reference.md); do
+		printf '%s \n' "${reads_of[@]}" | grep -F "${file%/*} " | grep -qF ":$read " || echo "$file reads $read"
+	done
+done`
+	if out, _ := run(t, script); out != "" {
+		t.Errorf("call suite.Page, or name the page in .ci/steps.sh:\n%s", out)
+	}
+}
+
 func TestVulncheckOfARelease(t *testing.T) {
 	suite.Needs(t, "curl")
 	// The stand-in for go reports a vulnerability, as govulncheck does.

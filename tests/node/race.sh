@@ -11,4 +11,4 @@ for other in bin/*; do
 done
 # mk-shim's seccomp filter refuses rseq, and glibc would then end the program.
 export TEST_LIMIT=${TEST_LIMIT:-25m}
-MKNET_PROGRAMS=bin/race GLIBC_TUNABLES=glibc.pthread.rseq=0 tests/run.sh "${RACE_TESTS:-test,test-node}" tests/node
+MKNET_PROGRAMS=bin/race GLIBC_TUNABLES=glibc.pthread.rseq=0 tests/run.sh "${RACE_TESTS:-test,test-node,test-pages}" tests/node

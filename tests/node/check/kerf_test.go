@@ -33,6 +33,7 @@ func passesOnKerf(t *testing.T, r *run, web *kerf.Instance) {
 }
 
 func TestKerf(t *testing.T) {
+	suite.Page(t)
 	n := node.New(t)
 	h := kerf.New(t, n, model.MK5)
 	netlab.Must(t, syscall.Mount(kerf.Dir, "/boot", "", syscall.MS_BIND, ""))

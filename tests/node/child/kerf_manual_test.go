@@ -10,6 +10,7 @@ import (
 	"mknet/tests/lab/model"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 // manualFiles makes a module, and an image with two traits of nginx: it writes to its root, and without
@@ -25,6 +26,7 @@ END
 chmod +x $root/usr/sbin/nginx`
 
 func TestKerfExamplesServeAPage(t *testing.T) {
+	suite.Page(t)
 	h := newKerfHost(t, node.New(t), model.MK5)
 	h.node.StartNames(t)
 	h.shell(t, manualFiles)

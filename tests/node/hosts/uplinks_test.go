@@ -141,7 +141,7 @@ func TestPublishedPortAtLinkLocalAddress(t *testing.T) {
 }
 
 func TestPrefixRecipes(t *testing.T) {
-	suite.Slow(t)
+	suite.Page(t)
 	page := docs.Excerpt(t, "../../../docs/reference/host.md", "## IPv6 without NAT")
 	n := node.Prepare(t, docs.Blocks(t, page, "", "yaml"))
 	t.Setenv("UPLINK", netlab.UplinkName)

@@ -147,6 +147,7 @@ func (r *runtime) nextShim(t *testing.T) *shim {
 }
 
 func TestExitCodesAndTheirAdvice(t *testing.T) {
+	suite.Page(t)
 	table := readTable(t)
 	help := netlab.Run(t, netlab.Program(t, "mk-shim"), "run", "--help")
 	for _, number := range regexp.MustCompile(`(?m)(?:^|  ) *(\d+) [a-z]`).FindAllStringSubmatch(help, -1) {
@@ -174,6 +175,7 @@ func TestExitCodesAndTheirAdvice(t *testing.T) {
 
 // This case is not among the faults, because the shim waits 15 s for mknetd.
 func TestAdviceIfMknetdDoesNotAnswer(t *testing.T) {
+	suite.Page(t)
 	suite.Slow(t)
 	n := node.New(t)
 	r := &runtime{guest: newGuest(t, n, "c1")}

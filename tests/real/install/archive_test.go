@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 func TestArchiveInstallsAsItsReadmeSays(t *testing.T) {
@@ -29,6 +30,7 @@ func TestArchiveInstallsAsItsReadmeSays(t *testing.T) {
 }
 
 func TestUpgradeReplacesTheManual(t *testing.T) {
+	suite.Page(t)
 	emptyHost(t)
 	const manual = prefix + "/share/doc/mknet/docs/"
 	var former []string

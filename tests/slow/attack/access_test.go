@@ -78,7 +78,7 @@ func mayConnect(from, to party) bool {
 }
 
 func TestAccessIsDocumented(t *testing.T) {
-	suite.Quick(t)
+	suite.Page(t)
 	want := "| from | to | allowed |\n|---|---|---|\n"
 	for _, row := range whoMayConnect {
 		want += "| " + row.manual + " |\n"

@@ -20,7 +20,7 @@ type runScript struct {
 	name, text string
 	was        string // the output with 0.4
 	now        string // today's output, if it is another
-	words      string // docs/upgrade.md has them for each release whose output differs from today's
+	words      string // spec/old-releases.md has them for each release whose output differs from today's
 }
 
 // scriptStart gives each script a directory and a runtime directory of the user nobody.
@@ -124,7 +124,7 @@ func TestScriptsOfRun(t *testing.T) {
 			}
 			announced := s.words != "" && strings.Contains(changes, s.words)
 			if got != cmp.Or(s.now, s.was) && !announced {
-				t.Errorf("%s: %s prints %q, and docs/upgrade.md lacks the change (%q)", s.name, release, got, s.words)
+				t.Errorf("%s: %s prints %q, and spec/old-releases.md lacks the change (%q)", s.name, release, got, s.words)
 			}
 		})
 		n.Stop(t)
@@ -152,9 +152,10 @@ func playScripts(t *testing.T, n *node.Node, judge func(s runScript, got, messag
 	netlab.Must(t, resolver.Stop())
 }
 
-// changesSince returns the sections of docs/upgrade.md that a user of this release reads.
+// changesSince returns the sections of spec/old-releases.md that a user of this release reads. No script may change
+// after 0.7, so the newer section of docs/upgrade.md excuses nothing.
 func changesSince(t *testing.T, release string) string {
-	page, err := os.ReadFile("../../../docs/upgrade.md")
+	page, err := os.ReadFile("../../../spec/old-releases.md")
 	netlab.Must(t, err)
 	version, err := os.ReadFile(source(t, release) + "/VERSION")
 	netlab.Must(t, err)

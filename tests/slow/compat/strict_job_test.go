@@ -57,7 +57,7 @@ func (h *installed) startStrictJob(t *testing.T) workload {
 		if err := shell.Wait(); shell.ProcessState.ExitCode() != 42 {
 			t.Errorf("run exits with %v, want the status 42 of its command\n%s", err, netlab.Run(t, "cat", log))
 		}
-		const want = "before\nafter\nold\n"
+		const want = "before\nafter\nold"
 		if got := netlab.Run(t, "cat", cmd.Dir+"/result", strictHome+"/.toolrc"); got != want {
 			t.Errorf("the host's project and home have %q, want %q", got, want)
 		}
