@@ -24,7 +24,7 @@ import (
 )
 
 // checkUpgrade names setups of a running older mknetd that this release treats differently.
-// docs/upgrade.md and spec/old-releases.md have the same list.
+// spec/old-releases.md has the same list.
 func checkUpgrade(ctx context.Context, n *Input) []Finding {
 	if n.daemonErr != nil || n.health.Version == "" || n.health.Version == version.Version {
 		return nil

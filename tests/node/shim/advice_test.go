@@ -176,7 +176,6 @@ func TestExitCodesAndTheirAdvice(t *testing.T) {
 // This case is not among the faults, because the shim waits 15 s for mknetd.
 func TestAdviceIfMknetdDoesNotAnswer(t *testing.T) {
 	suite.Page(t)
-	suite.Slow(t)
 	n := node.New(t)
 	r := &runtime{guest: newGuest(t, n, "c1")}
 	r.boot(t)
