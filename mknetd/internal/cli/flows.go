@@ -73,7 +73,7 @@ func (p *Program) flowsCommand() *cobra.Command {
 	flags.StringVar(&f.req.Direction, "direction", "", "filter by direction: egress or ingress")
 	flags.StringVar(&f.req.Protocol, "proto", "", "filter by protocol: tcp, udp, icmp, dns, tls or a number")
 	flags.StringVar(&f.peer, "peer", "", "filter by the peer's address or CIDR")
-	flags.Var((*port)(&f.req.Port), "port", "filter by destination port")
+	flags.Var((*port)(&f.req.Port), "port", "filter by destination `PORT`")
 	flags.StringVar(&f.req.Name, "name", "", "filter by domain name, or a pattern such as '*.example.org'")
 	f.form.register(cmd)
 	flags.BoolVar(&f.summary, "summary", false, "count the lookups and flows of each name and verdict")

@@ -135,7 +135,7 @@ func (p *Program) policySet() *cobra.Command {
 	l := &listCommand{Program: p, action: specapi.ListSet}
 	cmd := l.command("set NAME -f FILE", "replace the allow list or policy of an endpoint or network",
 		setHelp, cobra.ExactArgs(1))
-	cmd.Flags().StringArrayVarP(&l.paths, "filename", "f", nil, "file with the list or policy, - for standard input")
+	cmd.Flags().StringArrayVarP(&l.paths, "filename", "f", nil, "`FILE` with the list or policy, - for standard input")
 	return cmd
 }
 

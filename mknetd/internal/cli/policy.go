@@ -58,7 +58,7 @@ func (p *Program) policyApply() *cobra.Command {
 		}
 		return p.changed(strings.Join(paths, ", "), out, files.locate(err))
 	})
-	cmd.Flags().StringArrayVarP(&paths, "filename", "f", nil, "file with documents, - for standard input; repeatable")
+	cmd.Flags().StringArrayVarP(&paths, "filename", "f", nil, "`FILE` with documents, - for standard input; repeatable")
 	cmd.Flags().BoolVar(&dry, "dry-run", false, "check against the documents in force and change nothing")
 	return cmd
 }
@@ -185,7 +185,7 @@ func (p *Program) policyDelete() *cobra.Command {
 		return p.changed(strings.Join(slices.Concat(args, paths), " "), out, err)
 	})
 	cmd.Flags().StringArrayVarP(&paths, "filename", "f", nil,
-		"delete the documents of this file, - for standard input; repeatable")
+		"delete the documents of this `FILE`, - for standard input; repeatable")
 	return cmd
 }
 

@@ -54,7 +54,7 @@ func (f *presetFlags) register(flags *pflag.FlagSet) {
 	flags.StringVar(&f.cpus, "cpus", "", "with --child, use `N` CPUs (default: the host's, at most 8; without KVM 1)")
 	flags.BoolVar(&f.print, "print-command", false, "with --child, print the equivalent mknetd child run, and exit")
 	flags.DurationVar(&f.bootTimeout, "boot-timeout", defaultBootTimeout,
-		"with --child, "+bootTimeoutHelp+"; without KVM the default is "+emulatedBootTimeoutText)
+		"with --child, "+bootTimeoutHelp+"; without KVM, the default rises to "+emulatedBootTimeoutText)
 	flags.DurationVar(&f.stopTimeout, "stop-timeout", defaultStopTimeout, "with --child, "+stopTimeoutHelp)
 }
 

@@ -25,11 +25,11 @@ type strictFlags struct {
 func (f *strictFlags) register(flags *pflag.FlagSet, help string) {
 	flags.BoolVar(&f.on, "strict", false, help)
 	flags.StringArrayVar(&f.writable, "allow-write", nil,
-		"with --strict, keep the command's changes to this `PATH` too; repeatable")
+		"in the sandbox of --strict, keep the command's changes to this `PATH` too; repeatable")
 	flags.StringArrayVar(&f.hidden, "hide", nil,
-		"with --strict, show the command an empty file or directory at this `PATH`; repeatable")
+		"in the sandbox of --strict, show the command an empty file or directory at this `PATH`; repeatable")
 	flags.BoolVar(&f.hideSecrets, "hide-secrets", false,
-		"with --strict, hide well-known credential files and environment variables")
+		"in the sandbox of --strict, hide well-known credential files and environment variables")
 	flags.StringSliceVar(&f.allowedEnv, "allow-env", nil, "with --hide-secrets, keep the environment variable `NAME`")
 }
 
