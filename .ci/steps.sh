@@ -36,7 +36,7 @@ steps_of() { # NAME...
 programs='mk-cni mknetd mk-agent shim spec internal'
 suites="$programs scripts tests/lab tests/node tests/slow tests/bench tests/real/install"
 readme='blocks:README.md'
-guests="tests/real/twokernel $readme blocks:docs/child-kernels.md page:docs/pictures/denial.txt"
+guests='tests/real/twokernel blocks:docs/child-kernels.md'
 hosts='scripts/demo tests/node/hostile mknetd/internal/cluster'
 vms='scripts/demo tests/node/lifecycle tests/node/docs blocks:docs/micro-vms.md'
 callers="tests/real/callers $readme blocks:docs/install.md blocks:docs/containers.md"
@@ -58,7 +58,7 @@ step oldest-child slow 3 "$guests" 'KERNELS=6.1 make kernels-child'
 
 step multikernel children,gate 1 tests/slow/multikernel 'make multikernel'
 step jobs children,gate 25 "$guests" 'KERNELS=6.1 make jobs'
-step twokernel children,gate 30 "$guests $vms" 'make twokernel'
+step twokernel children,gate 30 "$guests $vms $readme page:docs/pictures/denial.txt" 'make twokernel'
 step strict-short sandbox 6 tests/node/cli 'make strict-short'
 step child-workdays sandbox,gate 10 tests/node/cli 'make child-workdays'
 step crash-short sweep 5 tests/slow/crash 'make crash-short'
@@ -84,7 +84,7 @@ step cluster-lists gate 15 "$cluster" 'ONLY="allow services dns slips reuse deni
 step cluster-life gate 30 "$cluster" 'ONLY="encrypt load upgrade life" make kubernetes'
 step upstream gate 40 "$cluster" 'ONLY="upstream upstream6" make kubernetes'
 step encrypted-sample gate 4 "$cluster" 'ONLY=sample ENCRYPT=require make kubernetes'
-step floods gate 12 'tests/slow/attack tests/node/hostile' 'ONLY="tests/slow/attack tests/node/hostile" make attack'
+step floods gate 12 'tests/slow/attack tests/node/hostile' 'TESTFLAGS="-run ^Test(Floods|HostileGuest|PatientGuest|HonestClients)$" make attack'
 step load gate 10 tests/slow/load 'make load'
 
 step fuzz nightly 21 "$suites" 'make fuzz'

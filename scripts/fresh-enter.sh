@@ -58,5 +58,8 @@ cd /home/user/mknet
 umount -l /old
 
 mapfile -t mirrors < <(env | grep -iE '^((https?|no)_proxy|MIRROR)=')
+# Real root has no reason to skip a test.
+[ "$role" = root ] || unset MKNET_REQUIRE
+mapfile -t limits < <(env | grep -E '^(MKNET_REQUIRE|TEST_LIMIT)=')
 # This shell stays, to collect orphans as an init does.
-env -i HOME=$home TERM=dumb PATH=$path GOPROXY="$proxy" "${mirrors[@]}" "${become[@]}" bash -euxc "$command" || exit
+env -i HOME=$home TERM=dumb PATH=$path GOPROXY="$proxy" "${mirrors[@]}" "${limits[@]}" "${become[@]}" bash -euxc "$command" || exit

@@ -42,7 +42,7 @@ for package in $(go list -e -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPat
 done
 
 case $suite in
-test) limit=6m ;;
+test) limit=${TEST_LIMIT:-6m} ;;
 sweep | check-bugs | attack) limit=1h ;; # each of their many cases has a time limit of its own
 esac
 

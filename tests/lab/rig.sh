@@ -9,12 +9,13 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 export MKNET_REQUIRE=${MKNET_REQUIRE-all} # a missing tool fails a test, instead of skipping it
 
 # A test waits for most of its time. So each core tests one package in three private hosts, and one more package fills the gaps.
-test_flags=(-count 1 -vet=off -ldflags=-s -p $(($(nproc) + 1)) -parallel 3 -timeout 0)
+test_flags=(-count 1 -vet=off -ldflags=-s -p $(($(nproc) + 1)) -parallel 3 -timeout 13h)
 read -ra users_flags <<<"${TESTFLAGS:-}"
-limit=10m
+limit=${TEST_LIMIT:-10m}
 
-# limited_test ARGUMENT... passes the limit to the test binary. With -timeout, Go would kill the whole package instead.
-limited_test() { go test "${test_flags[@]}" "${users_flags[@]}" "$@" -args "-test.timeout=${TEST_LIMIT:-$limit}"; }
+# limited_test ARGUMENT... passes the limit to the test binary. Go's -timeout kills the whole package, so that is only
+# a last resort.
+limited_test() { go test "${test_flags[@]}" "${users_flags[@]}" "$@" -args "-test.timeout=$limit"; }
 
 # go_test ARGUMENT... runs all tests of the given packages, whatever their markers are.
 go_test() { MKNET_SUITE=all limited_test "$@"; }

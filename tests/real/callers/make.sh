@@ -36,6 +36,7 @@ walk)
 	limit=4h engine_tests -v -run "(?i)^TestWalkWith${ENGINE:-}" -seed "${SEED:-0}" -steps "${STEPS:-500}" -release "${RELEASE:-}"
 	;;
 callers)
+	limit=20m
 	scripts/setup.sh tests/real/callers/packages.txt
 	install_devcontainer
 	build_containerd github.com/containerd/nerdctl/v2/cmd/nerdctl

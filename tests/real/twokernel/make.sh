@@ -60,6 +60,7 @@ children() {
 }
 
 hosts() {
+	scripts/child-tools.sh
 	[[ " ${kernels[*]} " != *" minimal "* ]] || scripts/setup.sh $here/packages.txt $here/build-packages.txt
 	go test -c -vet=off -ldflags=-s -o bin/tools/hostile.test ./tests/node/hostile
 	go test -c -vet=off -ldflags=-s -o bin/tools/cluster.test ./mknetd/internal/cluster
