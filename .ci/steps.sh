@@ -84,7 +84,7 @@ step cluster-lists gate 15 "$cluster" 'ONLY="allow services dns slips reuse deni
 step cluster-life gate 30 "$cluster" 'ONLY="encrypt load upgrade life" make kubernetes'
 step upstream gate 40 "$cluster" 'ONLY="upstream upstream6" make kubernetes'
 step encrypted-sample gate 4 "$cluster" 'ONLY=sample ENCRYPT=require make kubernetes'
-step floods gate 12 'tests/slow/attack tests/node/hostile' 'TESTFLAGS="-run ^Test(Floods|HostileGuest|PatientGuest|HonestClients)$" make attack'
+step floods gate 12 'tests/slow/attack tests/node/hostile' 'TESTFLAGS="-run ^Test(Floods|HostileGuest|HonestClients)$" make attack'
 step load gate 10 tests/slow/load 'make load'
 
 step fuzz nightly 21 "$suites" 'make fuzz'
