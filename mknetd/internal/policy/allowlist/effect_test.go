@@ -1,11 +1,14 @@
 package allowlist
 
 import (
+	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
 
 	"mknet/spec/policy"
+	"mknet/tests/lab/edges"
 )
 
 func TestEntriesThatOpenNothing(t *testing.T) {
@@ -50,4 +53,24 @@ func TestWildcardsAndTheHostsFile(t *testing.T) {
 	if to := spec.Egress[0].To; len(to) != 2 || to[1].Domain != "www.a.test" || to[1].Address.String() != "192.0.2.1" {
 		t.Errorf("got %v, want the wildcard and the address of www.a.test", to)
 	}
+}
+
+// The ranges are those of RFC 1122 section 3.2.1.3, RFC 5771 and RFC 4291 section 2.4.
+func TestEdgesOfRangesThatOpenNothing(t *testing.T) {
+	refusedFor := func(cause string) func(netip.Addr) bool {
+		return func(a netip.Addr) bool {
+			_, err := Parse(Options{}, "["+a.String()+"]:9/udp")
+			return strings.Contains(fmt.Sprint(err), cause)
+		}
+	}
+	edges.Check(t, refusedFor("a localhost of its own"), "0.0.0.0-0.255.255.255", "127.0.0.0-127.255.255.255", "::-::1")
+	edges.Check(t, refusedFor("forwards no"),
+		"224.0.0.0-239.255.255.255", "255.255.255.255", "fe80::-febf:x", "ff00::-ffff:x")
+	mustParse(t, Options{}, "0.0.0.0/7, 224.0.0.0/3, fe80::/9, ::/126")
+}
+
+func TestPortsThatOpenOtherSites(t *testing.T) {
+	warns := func(ports string) bool { return mustParse(t, Options{}, "a.test:"+ports).OtherSites != "" }
+	wantEach(t, "warns", warns, "80 443/tcp 8080 8443 1-2 1-443/udp 443-444/udp",
+		"79 81 442 444 8079 8081 8442 8444 1-442/udp 444-9000/udp 1-9000/tls")
 }
