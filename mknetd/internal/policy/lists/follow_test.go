@@ -89,3 +89,31 @@ func TestWithdrawingTheLastRuleOpensNothing(t *testing.T) {
 		t.Errorf("got %s, %v", got, err)
 	}
 }
+
+func TestWhatAChangeOfTheNetworkLeavesOfTheEdits(t *testing.T) {
+	const listed = "mode: enforce, entries: [a.test]"
+	const auditing = "replaces: true, policy: {egressDefault: audit}"
+	const keeping = "replaces: true, keepsEgress: true, "
+	const own = "entries: [a.test]"
+	const shared = "shared: {entries: [a.test]}"
+	for _, c := range []struct{ before, after, edits, want string }{
+		{listed, "", own, own},
+		{listed, "mode: enforce", own, shared},
+		{listed, "mode: enforce", "learned: [a.test]", shared},
+		{listed, "mode: enforce", "replaces: true, learned: [a.test]", "replaces: true, " + shared},
+		{listed, "mode: enforce", "replaces: true, " + own, "replaces: true, mode: enforce, " + shared},
+		{listed, "mode: enforce", keeping + own, keeping + shared},
+		{listed, "mode: enforce", auditing + ", " + own, auditing + ", " + shared},
+		{"mode: learn", "mode: audit", auditing, auditing},
+		{"mode: learn", listed, auditing, "replaces: true, policy: {egressDefault: reject}, " + shared},
+		{"mode: learn", listed, "replaces: true", "replaces: true"},
+	} {
+		l := stored(t, "operator: {"+c.edits+"}")
+		for range 2 {
+			l.Operator = l.Operator.Following(NetworkChange{stored(t, c.before), stored(t, c.after), true})
+			if !l.Operator.Equal(stored(t, "operator: {"+c.want+"}").Operator) {
+				t.Errorf("%v: got %s", c, l.Encode(""))
+			}
+		}
+	}
+}

@@ -1,0 +1,111 @@
+package lists
+
+import (
+	"fmt"
+	"testing"
+
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+)
+
+const deadRule = "{to: [{domain: x.test, address: '100::1'}], protocol: udp, ports: [{port: 53}]}"
+
+func TestPoliciesOfARecord(t *testing.T) {
+	const denied = "egress: [{to: [{domain: x.test, private: true}]}]"
+	for _, c := range []struct{ keys, policy, denied string }{
+		{"", "", ""},
+		{"policy: {}", "egressDefault: allow", ""},
+		{"policy: {PING, SITE}", "PING, SITE", ""},
+		{"entries: ['!x.test']", "deny: [x.test]", denied},
+		{"entries: ['!x.test'], policy: {}", "deny: [x.test], egressDefault: allow", denied},
+		{"entries: ['!x.test'], mode: enforce", "egress: [" + deadRule + "], egressDefault: reject", denied},
+		{"entries: ['!localhost'], mode: enforce", "deny: [localhost], egressDefault: reject", ""},
+		{
+			"entries: ['!192.0.2.1', '!x.test/icmp'], mode: enforce",
+			"deny: [192.0.2.1, x.test/icmp], egressDefault: reject",
+			"egress: [{to: [{cidr: 192.0.2.1/32}]}, {to: [{domain: x.test, private: true}], protocol: icmp}]",
+		},
+	} {
+		r := Compile(stored(t, c.keys), Place{})
+		wantText(t, c.keys, r.PolicyText(), string(policyText(t, c.policy)))
+		wantText(t, c.keys, r.DenialText(), string(policyText(t, c.denied)))
+	}
+}
+
+func TestListsFromThePoliciesOfARecord(t *testing.T) {
+	for _, c := range []struct{ base, own, want string }{
+		{"SITE", "", "p.test"},
+		{"SITE", "PING", "in/icmp"},
+		{"SITE", "deny: [x.test]", "!x.test p.test"},
+		{"deny: [y.test]", "deny: [x.test]", "!x.test !y.test"},
+		{"deny: [y.test]", "SITE", "p.test"},
+		{"", "egress: [" + deadRule + "]", "deny !x.test"},
+		{"", "egress: [" + deadRule + "], egressDefault: audit", "audit !x.test"},
+		{"", "egress: [" + deadRule + ", {protocol: icmp}]", "!x.test every address/icmp"},
+	} {
+		l, err := Of(endpoint.Endpoint{BasePolicy: policyText(t, c.base), Policy: policyText(t, c.own)})
+		wantResult(t, c, rightsOf(l, Place{}), err, c.want)
+	}
+	site := policyText(t, "SITE")
+	l, err := Of(endpoint.Endpoint{BasePolicy: site, Policy: site})
+	wantResult(t, "equal policies are no edit", l.Operator.IsZero(), err, "true")
+	_, err = Of(endpoint.Endpoint{List: "["})
+	wantResult(t, "a damaged list", "", err, "error: read the endpoint's list")
+}
+
+func TestPolicyOfARecordGetsTheDenialsOfItsList(t *testing.T) {
+	const denying = "mode: enforce, entries: ['!x.test:25']"
+	for _, c := range []struct{ keys, policy, want string }{
+		{denying, `{"egressDefault":"reject"}`, string(policyText(t, "egressDefault: reject, deny: ['x.test:25']"))},
+		{denying, `{"deny":["y.test"]}`, `{"deny":["y.test"]}`},
+		{denying, "[", "["},
+		{"mode: enforce", "{}", "{}"},
+	} {
+		p := endpoint.Policy(c.policy)
+		wantText(t, c, PolicyOf(endpoint.Endpoint{List: stored(t, c.keys).Encode(p), Policy: p}), c.want)
+	}
+}
+
+func TestListsOfRequests(t *testing.T) {
+	for _, c := range []struct{ list, base, own, want string }{
+		{"entries: [a.test]", "SITE, deny: [x.test]", "", "reject !x.test a.test p.test"},
+		{"entries: [a.test]", "egressDefault: audit", "", "audit a.test"},
+		{"entries: [a.test, 'localhost:80']", "", "SITE", "localhost:80 p.test"},
+		{"mode: audit", "", "", "audit"},
+		{"mode: open", "", "SITE", "error: the mode is"},
+		{"operator: {entries: ['!x.test']}", "", "", "!x.test"},
+		{"networks: [{name: shop}]", "", "", ""},
+		{"mode: audit, allow: [a.test], published: ['80']", "", "", "audit -p80 a.test"},
+		{"allow: [a.test]", "", "", `error: has no key "allow"`},
+		{"mode: audit, alow: [a.test]", "", "", `error: has no key "alow"`},
+		{"deny: x.test, policy: {deny: [x.test]}", "", "", "error: has only denials"},
+	} {
+		l, err := OfRequest(api.CreateRequest{
+			List: endpoint.List(jsonOf(t, c.list)), BasePolicy: policyText(t, c.base), Policy: policyText(t, c.own),
+		})
+		wantResult(t, c, rightsOf(l, Place{}), err, c.want)
+	}
+	_, err := OfRequest(api.CreateRequest{List: "{}", Policy: `{"egres":[]}`})
+	wantResult(t, "a faulty policy", "", err, "error: egres")
+}
+
+func TestRequestsCarryTheirList(t *testing.T) {
+	for keys, want := range map[string]string{
+		"":               "",
+		"policy: {SITE}": "p.test",
+		"operator: {replaces: true, policy: {SITE}}":              "p.test",
+		"mode: audit, policy: {PING}, operator: {policy: {SITE}}": "audit in/icmp p.test",
+	} {
+		l, err := OfRequest(stored(t, keys).AddTo(api.CreateRequest{}))
+		wantResult(t, keys, rightsOf(l, Place{}), err, want)
+		wantText(t, keys, l.Base().IsZero(), fmt.Sprint(stored(t, keys).Base().IsZero()))
+	}
+}
+
+func TestNetworksOfJobs(t *testing.T) {
+	for network, want := range map[string]string{"run": "true false", "child": "true true", "shop": "false false"} {
+		ep := endpoint.Endpoint{Gateway: child.Gateway}
+		ep.Network = network
+		wantText(t, network, fmt.Sprint(IsJob(ep), RelayAddress(ep) == child.Gateway), want)
+	}
+}
