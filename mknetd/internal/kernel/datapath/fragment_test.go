@@ -118,7 +118,7 @@ func testFragmentsHavePorts(t *testing.T, cfg Config) {
 		}
 	}
 	fragment(6, 0x2000, protoUDP, udp(9, 53, make([]byte, 72)...))
-	l.prolongFragments()             // on a busy machine, the flood takes longer than an entry lives
+	l.prolongFragments(time.Hour)    // on a busy machine, the flood takes longer than an entry lives
 	for id := range uint16(20_000) { // more than the map can store
 		l.pass(policy.Egress, 1, ipv4{src: l.eps[1].Address, dst: netip.MustParseAddr(peerAddr), proto: protoUDP, id: id, frag: 0x2000, payload: udp(9, 53)})
 	}
@@ -127,8 +127,8 @@ func testFragmentsHavePorts(t *testing.T, cfg Config) {
 	}
 }
 
-// prolongFragments lets the known first fragments live an hour longer.
-func (l *policyLab) prolongFragments() {
+// prolongFragments lets the known first fragments live longer.
+func (l *policyLab) prolongFragments(by time.Duration) {
 	known := map[bpf.ProgramFragKey]bpf.ProgramFrag{}
 	var key bpf.ProgramFragKey
 	var entry bpf.ProgramFrag
@@ -138,7 +138,7 @@ func (l *policyLab) prolongFragments() {
 	}
 	netlab.Must(l.t, entries.Err())
 	for key, entry := range known {
-		entry.Seen += uint64(time.Hour)
+		entry.Seen += uint64(by)
 		netlab.Must(l.t, l.d.objects.PolicyFragments.Put(key, entry))
 	}
 }

@@ -30,7 +30,7 @@ func testPolicyDifferential(t *testing.T, cfg Config) {
 	for n := 0; done < total; n++ {
 		rules := []int{1, 16, 64, 65, 256, 257, 1024}[n%7]
 		objects := randomDocuments(r, rules)
-		edges := edgesOf(objects)
+		near := edgesOf(objects)
 		mixFamilies(r, objects, cfg.IPv6)
 		l.apply(objects)
 		want := map[policy.Reason]uint64{}
@@ -38,7 +38,7 @@ func testPolicyDifferential(t *testing.T, cfg Config) {
 		for range min(perSet, total-done) {
 			d := policy.Directions[r.IntN(2)]
 			self := int(d) - 1
-			p, judged := randomPolicyPacket(r, edges)
+			p, judged := randomPolicyPacket(r, near)
 			if d == policy.Egress {
 				p.src, judged.Source = l.eps[self].Address, l.eps[self].Address
 			} else {
@@ -206,13 +206,13 @@ func randomPorts(r *rand.Rand, p policy.Protocol) (out []policy.PortRange) {
 	return out
 }
 
-// edges are values at and beside the edges of rules.
-type edges struct {
+// ruleEdges are values at and beside the edges of rules.
+type ruleEdges struct {
 	addrs []netip.Addr
 	ports []uint16
 }
 
-func edgesOf(objects []policy.Object) (out edges) {
+func edgesOf(objects []policy.Object) (out ruleEdges) {
 	for _, o := range objects {
 		rules, ok := o.(interface {
 			Rules(policy.Direction) policy.Rules
@@ -244,7 +244,7 @@ func edgesOf(objects []policy.Object) (out edges) {
 	return out
 }
 
-func randomPolicyPacket(r *rand.Rand, e edges) (ipv4, policymodel.Packet) {
+func randomPolicyPacket(r *rand.Rand, e ruleEdges) (ipv4, policymodel.Packet) {
 	peer := randomPeer(r)
 	if r.IntN(2) == 0 && len(e.addrs) > 0 {
 		peer = e.addrs[r.IntN(len(e.addrs))]
