@@ -1,8 +1,12 @@
 package resolver
 
 import (
+	"errors"
 	"net/netip"
 	"testing"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"mknet/tests/lab/edges"
 	"mknet/tests/lab/netlab"
@@ -80,4 +84,17 @@ func TestRoutesThatMakeAnAddressPrivate(t *testing.T) {
 // The range is that of RFC 6666.
 func TestEdgesOfTheDiscardPrefix(t *testing.T) {
 	edges.Check(t, discardOnly.Contains, "100::-100:0:0:0:x")
+}
+
+// Only a missing route makes an address public. After any other error, it could be the host's own.
+func TestFailedLookupOfARouteIsAnError(t *testing.T) {
+	p := privacy{netlink: new(netlink.Handle)} // opens a socket for each request
+	var limit unix.Rlimit
+	netlab.Must(t, unix.Getrlimit(unix.RLIMIT_NOFILE, &limit))
+	netlab.Must(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Max: limit.Max}))
+	_, err := p.isPrivate(netip.MustParseAddr("192.0.2.1"))
+	netlab.Must(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &limit))
+	if !errors.Is(err, unix.EMFILE) {
+		t.Errorf("got %v, want the error of the socket", err)
+	}
 }
