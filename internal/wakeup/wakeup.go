@@ -20,6 +20,14 @@ func (s Signal) Send() {
 	}
 }
 
+// Clear takes back a signal that was sent.
+func (s Signal) Clear() {
+	select {
+	case <-s:
+	default:
+	}
+}
+
 // Wait returns true after all channels were closed or sent a value, and false if ctx ends.
 func Wait(ctx context.Context, all ...<-chan struct{}) bool {
 	for _, c := range all {
@@ -48,4 +56,14 @@ var began = time.Now()
 // each by itself.
 func Tick(ctx context.Context, period time.Duration) bool {
 	return Sleep(ctx, period-time.Since(began)%period)
+}
+
+// Tick waits for the signal, and then for the next multiple of period. So a loop rests while it has nothing to do, and
+// otherwise runs exactly when a poll would. A pass that leaves work sends the signal itself.
+func (s Signal) Tick(ctx context.Context, period time.Duration) bool {
+	if !Wait(ctx, s) || !Tick(ctx, period) {
+		return false
+	}
+	s.Clear() // the coming pass also serves the signals since then
+	return true
 }
