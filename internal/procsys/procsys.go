@@ -8,7 +8,8 @@ import (
 	"os"
 	"strconv"
 	"strings"
-	"syscall"
+
+	"mknet/internal/rawio"
 )
 
 const root = "/proc/sys/"
@@ -68,7 +69,7 @@ func (g *Gauge) Read() (int, error) {
 		g.file = file
 	}
 	var text [32]byte
-	n, err := syscall.Pread(int(g.file.Fd()), text[:], 0)
+	n, err := rawio.ReadStart(int(g.file.Fd()), text[:])
 	if err != nil {
 		g.Close()
 		return 0, err

@@ -17,8 +17,12 @@ func Read(fd int, b []byte) (int, error) { return transfer(unix.SYS_READ, fd, b)
 // Write is write(2). fd must be non-blocking.
 func Write(fd int, b []byte) (int, error) { return transfer(unix.SYS_WRITE, fd, b) }
 
+// ReadStart is pread(2) at offset 0. fd must be a file that never waits, such as a counter in /proc.
+func ReadStart(fd int, b []byte) (int, error) { return transfer(unix.SYS_PREAD64, fd, b) }
+
 func transfer(call uintptr, fd int, b []byte) (int, error) {
-	n, _, errno := unix.RawSyscall(call, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)))
+	data := unsafe.Pointer(unsafe.SliceData(b))
+	n, _, errno := unix.RawSyscall6(call, uintptr(fd), uintptr(data), uintptr(len(b)), 0, 0, 0)
 	if errno != 0 {
 		return 0, errno
 	}

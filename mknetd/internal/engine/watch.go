@@ -130,10 +130,11 @@ func (w *watcher) reconcileInRounds(ctx context.Context) {
 			all[i] = eps[i].Generation
 		}
 		pause, _ := roundPace(w.auditInterval, len(all))
-		together := min(1+len(all)/100, 10) // waking up costs about as much as a check
+		together := min(1+len(all)/10, 10) // waking up costs about as much as a check
 		for i := range len(all) + 1 {
 			if i%together == 0 {
-				if !wakeup.Sleep(ctx, time.Duration(together)*pause) {
+				steps := min(together, len(all)+1-i)
+				if !wakeup.Sleep(ctx, time.Duration(steps)*pause) {
 					return
 				}
 			}

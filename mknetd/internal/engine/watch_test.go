@@ -75,6 +75,28 @@ func TestWatcherSpreadsARoundOverTheInterval(t *testing.T) {
 	})
 }
 
+func TestBatchesDoNotLengthenARound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const endpoints = 21
+		const round = (endpoints + 1) * time.Second
+		st := emptyStore(t)
+		for range endpoints {
+			addRecord(t, st, endpoint.Endpoint{})
+		}
+		var all []endpoint.Generation
+		for _, ep := range st.List() {
+			all = append(all, ep.Generation)
+		}
+		w := &watcher{auditInterval: round, store: st, queue: emptyQueue(t, st, round), counts: metrics.NewCounts()}
+		go w.reconcileInRounds(t.Context())
+		for range 3 {
+			wantQueued(t, w.queue, 2*time.Second)
+			wantQueued(t, w.queue, time.Second, all[:3]...)
+			wantQueued(t, w.queue, round-3*time.Second, all[3:]...)
+		}
+	})
+}
+
 func TestWatcherQueuesAPodWithANewMAC(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		st := emptyStore(t)
