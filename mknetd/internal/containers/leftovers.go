@@ -46,6 +46,11 @@ func containerDir(ctx context.Context, id string, ofDocker bool) string {
 	return ""
 }
 
+// mayBeLeftOver returns true for the kinds of files that isLeftover judges.
+func mayBeLeftOver(name string) bool {
+	return slices.Contains([]string{store.OverrideSuffix, store.ListedSuffix, store.ListSuffix}, filepath.Ext(name))
+}
+
 func (s *Server) isLeftover(name string) bool {
 	var l wanted.Lifetime
 	switch filepath.Ext(name) {

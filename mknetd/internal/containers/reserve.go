@@ -10,19 +10,26 @@ import (
 	"mknet/mknetd/internal/containers/members"
 	"mknet/mknetd/internal/containers/podman"
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/system/filewatch"
 )
+
+const dockerSocket = "/run/docker.sock"
 
 // dockerPools are the default-address-pools of dockerd, rounded up.
 var dockerPools = []netip.Prefix{netip.MustParsePrefix("172.16.0.0/12"), netip.MustParsePrefix("192.168.0.0/16")}
 
 // keepReservations steers dockerd around the subnets that checkSubnets refuses. dockerd would offer
 // such a subnet again at each try, or give it to a bridge.
-func (s *Server) keepReservations(ctx context.Context) {
+func (s *Server) keepReservations(ctx context.Context, files *filewatch.Watcher) {
+	due := wakeup.NewSignal()
+	s.work.Go(func() { links.NotifyUnreserved(ctx, due) })
 	host := links.New()
 	var reserved []netip.Addr // nil until the routes of the last mknetd are checked
 	failing := false
 	for {
-		if _, err := os.Stat("/run/docker.sock"); err == nil { // other hosts get no route
+		files.Notify(due, dockerSocket)
+		if _, err := os.Stat(dockerSocket); err == nil { // other hosts get no route
+			files.Notify(due, podman.NetworkDir)
 			wanted := s.reservations()
 			if reserved != nil && slices.Equal(wanted, reserved) {
 				err = host.EnsureReserved(wanted)
@@ -35,8 +42,11 @@ func (s *Server) keepReservations(ctx context.Context) {
 				s.log.Warn("cannot keep Docker's networks out of mknetd's pools, trying again", "err", err)
 			}
 			failing = err != nil
+			if failing {
+				due.Send()
+			}
 		}
-		if !wakeup.Sleep(ctx, members.SweepEvery) {
+		if !due.Tick(ctx, members.SweepEvery) {
 			return
 		}
 	}

@@ -243,6 +243,7 @@ func (e *Engine) buildOrUndo(
 
 // build makes all objects of the endpoint and records READY.
 func (e *Engine) build(ctx context.Context, ep endpoint.Endpoint, objects []kernel.Object) (endpoint.Endpoint, error) {
+	e.host.RefreshPorts(ctx)
 	err := e.host.UnpublishInherited(ctx, ep)
 	if err == nil {
 		err = e.ensureAll(ctx, ep, objects)

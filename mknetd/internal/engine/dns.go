@@ -13,12 +13,12 @@ import (
 	"mknet/internal/wakeup"
 	"mknet/internal/watch"
 	"mknet/mknetd/internal/policy"
+	"mknet/mknetd/internal/system/filewatch"
 	"mknet/mknetd/internal/system/hostdns"
 	"mknet/spec/endpoint"
 )
 
-// dnsEvery is the pause between two readings of the host's DNS settings. mknetd polls, because
-// inotify misses a file that is mounted over, and a link whose target's directory comes later.
+// dnsEvery is the pause between two readings of the host's DNS settings, while they change or send no events.
 const dnsEvery = time.Second
 
 // dnsFollower gives running children the host's DNS servers. It locks an attachment for the change, but never waits
@@ -26,6 +26,7 @@ const dnsEvery = time.Second
 type dnsFollower struct {
 	resolver    endpoint.DNS // from the configuration
 	root        fs.FS        // the host's files
+	files       *filewatch.Watcher
 	log         *slog.Logger
 	attachments *keyedLocks[endpoint.Attachment]
 	hosts       *hostsFollower // runs in the same loop
@@ -39,6 +40,8 @@ type dnsFollower struct {
 	firewall interface {
 		SetResolvers(ctx context.Context, versions ...endpoint.Endpoint) error
 	}
+
+	last hostDNS // the last reading
 }
 
 // hostDNS has the settings for a child that asks for none.
@@ -76,40 +79,56 @@ func (h hostDNS) next(ep *endpoint.Endpoint) (endpoint.DNS, bool) {
 // It acts only if two readings agree, so that no child gets a half-written file. It also runs with
 // auditInterval 0, because it repairs nothing that an operator has changed.
 func (d *dnsFollower) run(ctx context.Context) {
-	var last hostDNS
-	pause := dnsEvery
-	for wakeup.Sleep(ctx, pause) {
-		pause = dnsEvery
-		if d.store.Count() == 0 {
-			continue
-		}
-		if err := d.hosts.follow(ctx, policy.Hosts()); err != nil && ctx.Err() == nil {
-			d.log.Warn("cannot give a list the host's /etc/hosts yet, trying again", "err", err)
-			pause = maxRetry
-		}
-		now := d.readHostDNS()
-		stable := resolvconf.Equal(now.ipv4, last.ipv4) && resolvconf.Equal(now.dualStack, last.dualStack)
-		last = now
-		if !stable {
-			continue
-		}
-		if err := d.updateDNS(ctx, now); err != nil && ctx.Err() == nil {
-			d.log.Warn("cannot give a child the host's DNS servers yet, trying again", "err", err)
-			pause = maxRetry
+	due := wakeup.NewSignal()
+	d.store.Notify(due) // an ADD may have read the files before their change
+	for pause := dnsEvery; wakeup.Sleep(ctx, pause); {
+		pause = d.follow(ctx, due)
+		if pause == 0 && !due.Tick(ctx, dnsEvery) {
+			return
 		}
 	}
+}
+
+// follow reads the files once. It returns the pause until the next reading, or 0 if that can wait for due.
+func (d *dnsFollower) follow(ctx context.Context, due wakeup.Signal) (pause time.Duration) {
+	if d.store.Count() == 0 {
+		return 0
+	}
+	d.files.Notify(due, append(hostdns.Paths(), policy.HostsPath)...)
+	if err := d.hosts.follow(ctx, policy.Hosts()); err != nil && ctx.Err() == nil {
+		d.log.Warn("cannot give a list the host's /etc/hosts yet, trying again", "err", err)
+		pause = maxRetry
+	}
+	now := d.readHostDNS()
+	stable := resolvconf.Equal(now.ipv4, d.last.ipv4) && resolvconf.Equal(now.dualStack, d.last.dualStack)
+	d.last = now
+	if !stable {
+		return max(pause, dnsEvery)
+	}
+	if err := d.updateDNS(ctx, now); err != nil && ctx.Err() == nil {
+		d.log.Warn("cannot give a child the host's DNS servers yet, trying again", "err", err)
+		pause = maxRetry
+	}
+	if d.hosts.isBehind() || len(d.outdated(now)) > 0 {
+		return max(pause, dnsEvery)
+	}
+	return pause
+}
+
+// outdated returns the records that differ from the host.
+func (d *dnsFollower) outdated(settings hostDNS) []endpoint.Endpoint {
+	return d.store.Select(func(ep *endpoint.Endpoint) bool {
+		_, differs := settings.next(ep)
+		return differs
+	})
 }
 
 // updateDNS changes all records that differ from the host. It stops at the first error, because a
 // full disk or a broken iptables would fail for each child.
 func (d *dnsFollower) updateDNS(ctx context.Context, settings hostDNS) error {
-	outdated := d.store.Select(func(ep *endpoint.Endpoint) bool {
-		_, differs := settings.next(ep)
-		return differs
-	})
 	updates, failed := errgroup.WithContext(ctx)
 	updates.SetLimit(reconcileParallel)
-	for _, ep := range outdated {
+	for _, ep := range d.outdated(settings) {
 		if failed.Err() != nil {
 			break
 		}

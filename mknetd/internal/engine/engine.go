@@ -16,6 +16,7 @@ import (
 	"mknet/mknetd/internal/metrics"
 	"mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/records"
+	"mknet/mknetd/internal/system/filewatch"
 	"mknet/spec/endpoint"
 )
 
@@ -36,6 +37,7 @@ type Config struct {
 // Deps are the dependencies of the engine and its parts. Package daemon builds, starts and closes them.
 type Deps struct {
 	Records   *records.Store
+	Files     *filewatch.Watcher
 	Links     *links.Host
 	Firewall  *firewall.Firewall
 	Host      *host.Shared
@@ -53,6 +55,7 @@ type Engine struct {
 
 	// See Deps.
 	store     *records.Store
+	files     *filewatch.Watcher
 	links     *links.Host
 	firewall  *firewall.Firewall
 	host      *host.Shared
@@ -99,6 +102,7 @@ func New(cfg Config, log *slog.Logger, deps Deps) (*Engine, error) {
 		log:       log,
 		bootID:    bootID,
 		store:     deps.Records,
+		files:     deps.Files,
 		links:     deps.Links,
 		firewall:  deps.Firewall,
 		host:      deps.Host,

@@ -5,6 +5,7 @@ import (
 	"os"
 	"slices"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/flows"
 	"mknet/spec/endpoint"
 )
@@ -18,6 +19,7 @@ type recordReader interface {
 	Select(wanted func(*endpoint.Endpoint) bool) []endpoint.Endpoint
 	List() []endpoint.Endpoint
 	Count() int
+	Notify(due wakeup.Signal)
 	Damaged() map[endpoint.Generation]error
 }
 
@@ -26,7 +28,7 @@ func (e *Engine) buildParts() {
 	e.reports = &ShimReports{store: e.store}
 	e.evictor = &evictor{log: e.log, store: e.store}
 	e.lender = &lender{log: e.log, store: e.store, links: e.links}
-	e.deferred = &deferredDels{dir: e.cfg.DeferredDir, socket: e.cfg.Socket, log: e.log}
+	e.deferred = &deferredDels{dir: e.cfg.DeferredDir, socket: e.cfg.Socket, files: e.files, log: e.log}
 	e.liveness = &liveness{store: e.store, queue: e.queue, dhcp: e.dhcp, links: e.links}
 	e.janitor = &janitor{
 		log:       e.log,
@@ -108,6 +110,7 @@ func (e *Engine) newDNSFollower() *dnsFollower {
 	return &dnsFollower{
 		resolver:    e.cfg.Resolver,
 		root:        os.DirFS("/"),
+		files:       e.files,
 		log:         e.log,
 		attachments: &e.attachments,
 		hosts:       &hostsFollower{log: e.log, store: e.store, attachments: &e.attachments, policy: e.policy},

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"time"
 
 	"mknet/internal/wakeup"
@@ -47,11 +48,28 @@ type forwardingRepair struct {
 	retryAt time.Time
 }
 
-// run looks for a reset regularly, until ctx ends.
+// run looks for a reset until ctx ends.
 func (r *forwardingRepair) run(ctx context.Context) {
-	for wakeup.Tick(ctx, resetsEvery) {
+	due := wakeup.NewSignal()
+	r.store.Notify(due)
+	var reports sync.WaitGroup
+	defer reports.Wait()
+	reports.Go(func() { links.NotifyForwarding(ctx, r.family, due) })
+	for due.Tick(ctx, resetsEvery) {
 		r.check(ctx)
+		if r.mustPoll() {
+			due.Send()
+		}
 	}
+}
+
+// mustPoll returns false if the next check can wait for a report. The kernel reports no reset of IPv6's
+// force_forwarding, and the samples need many turns to reach all endpoints.
+func (r *forwardingRepair) mustPoll() bool {
+	if r.family == endpoint.IPv6 {
+		return r.host.HasIPv6()
+	}
+	return r.store.Count() > 0 || slices.ContainsFunc(r.host.AllUplinks(r.family), r.isOff)
 }
 
 // check restores forwarding if it is off for an uplink, or for a link of the sample.

@@ -66,6 +66,8 @@ type Shared struct {
 	ports    map[endpoint.Family]*ports
 	quotas   shares.Keeper
 
+	portsRest atomic.Bool // the host has had no endpoint, so its list of sockets may be old
+
 	sightings *conntrack.Sightings // nil if the kernel is too old
 
 	work   sync.WaitGroup

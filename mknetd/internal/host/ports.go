@@ -75,8 +75,19 @@ func (s *Shared) openPorts(ctx context.Context) (err error) {
 func (s *Shared) followPorts() {
 	changed := wakeup.NewSignal()
 	s.work.Go(func() { datapath.FollowChains(s.ctx, s.log, changed.Send, firewall.Publishes) })
+	recorded := wakeup.NewSignal()
+	s.store.Notify(recorded)
 	var last error
 	for {
+		if last == nil && s.portsMayRest() {
+			s.portsRest.Store(true)
+			select {
+			case <-s.ctx.Done():
+			case <-recorded:
+			case <-changed:
+				changed.Send() // for the select below
+			}
+		}
 		reported := true
 		select {
 		case <-s.ctx.Done():
@@ -95,7 +106,35 @@ func (s *Shared) followPorts() {
 			s.log.Warn("cannot follow the host's ports, trying again", "err", err)
 		}
 		last = err
+		if err == nil {
+			s.portsRest.Store(false)
+		}
 	}
+}
+
+// portsMayRest returns true if no endpoint needs the ports, and the kernel reports changes of portmap's rules.
+func (s *Shared) portsMayRest() bool {
+	needsPoll := func(fw *firewall.Firewall) bool { return fw.Flavour() == "legacy" || s.mustPollPublished(fw) }
+	return s.store.Count()+len(s.store.Damaged()) == 0 && !slices.ContainsFunc(s.firewall.Families(), needsPoll)
+}
+
+// RefreshPorts lists the host's sockets for the first endpoint after a rest, so that its first flow cannot take one of
+// their ports. Call it after the record is written. Beside other endpoints it does nothing.
+func (s *Shared) RefreshPorts(ctx context.Context) {
+	if !s.portsRest.Load() {
+		return
+	}
+	done := make(chan struct{})
+	s.work.Go(func() {
+		defer close(done)
+		for _, fw := range s.firewall.Families() {
+			_ = s.updatePorts(s.ctx, fw, false) // followPorts tries again, and logs the error
+		}
+		s.portsRest.Store(false)
+	})
+	ctx, cancel := context.WithTimeout(ctx, portsEvery) // a hanging iptables must not use up the time of the ADD
+	defer cancel()
+	wakeup.Wait(ctx, done)
 }
 
 // mustPollPublished returns true if portmap's rules need a reading although the kernel has reported no change.
@@ -120,6 +159,9 @@ func (s *Shared) updatePorts(ctx context.Context, fw *firewall.Firewall, read bo
 		readErr = s.readPublished(ctx, fw)
 	}
 	served, servedErr := firewall.Served(fw.Family())
+	if s.portsRest.Load() {
+		s.ports[fw.Family()].served = served // as at a start, one sighting must do
+	}
 	return errors.Join(readErr, servedErr, s.setPortsLocked(ctx, fw, served))
 }
 

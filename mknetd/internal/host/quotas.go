@@ -15,8 +15,9 @@ import (
 // enforceQuotas divides conntrack and the NAT ports among the endpoints, until Close.
 func (s *Shared) enforceQuotas() {
 	s.quotas.Run(s.ctx, shares.Config{
-		Ports: firewall.NATPorts(),
-		Log:   s.log,
+		Ports:   firewall.NATPorts(),
+		Log:     s.log,
+		Records: s.store,
 		Endpoints: func() (all [][]netip.Addr) {
 			for _, ep := range s.store.List() {
 				all = append(all, ep.Addresses())

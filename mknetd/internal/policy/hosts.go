@@ -13,7 +13,10 @@ import (
 // clockTick covers the step of file times, which is one tick of the kernel (10 ms at most).
 const clockTick = 20 * time.Millisecond
 
-var etcHosts = hostsCache{path: "/etc/hosts"}
+// HostsPath is the file that Hosts reads.
+const HostsPath = "/etc/hosts"
+
+var etcHosts = hostsCache{path: HostsPath}
 
 // Hosts returns the host's /etc/hosts. The result is the same pointer until the file changes.
 func Hosts() *allowlist.Hosts { return etcHosts.current() }

@@ -25,6 +25,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/wakeup"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/privdir"
@@ -50,6 +51,7 @@ type Store struct {
 	attachments map[endpoint.Attachment]*record
 	namespaces  map[uint64][]*record // by cookie
 	damaged     map[endpoint.Generation]error
+	loops       []wakeup.Signal // see Notify
 }
 
 // record is an endpoint's record. Its own lock is held while its file is written, so
@@ -351,6 +353,9 @@ func (s *Store) set(r *record, ep endpoint.Endpoint) endpoint.Endpoint {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r.ep = &ep
+	for _, due := range s.loops {
+		due.Send()
+	}
 	return ep
 }
 

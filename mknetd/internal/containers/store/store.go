@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 
+	"mknet/internal/wakeup"
 	"mknet/spec/privdir"
 )
 
@@ -31,8 +32,9 @@ const maxFileBytes = 16 << 20
 
 // Store is the directory of one mknetd. You may use it concurrently.
 type Store struct {
-	Dir string
-	log *slog.Logger
+	Dir     string
+	Changed wakeup.Signal // sent after each Save and Keep, also if the disk has refused it
+	log     *slog.Logger
 
 	updating sync.Mutex
 	unsaved  unsaved
@@ -40,7 +42,7 @@ type Store struct {
 
 // New makes no file.
 func New(stateDir string, log *slog.Logger) *Store {
-	return &Store{Dir: filepath.Join(stateDir, "containers"), log: log}
+	return &Store{Dir: filepath.Join(stateDir, "containers"), Changed: wakeup.NewSignal(), log: log}
 }
 
 // inDir makes the directory only for a write, so a host without these engines has none.
@@ -54,6 +56,7 @@ func (s *Store) inDir(create bool, f func(*privdir.Dir) error) error {
 }
 
 func (s *Store) Save(name string, value any, durable privdir.Durability) error {
+	defer s.Changed.Send()
 	text, err := json.Marshal(value)
 	if err != nil {
 		return err

@@ -62,6 +62,7 @@ type Log struct {
 	cfg     Config
 	opened  chan struct{} // closed when history is set
 	readers chan struct{} // limits the memory for pages
+	watched wakeup.Signal // ends the rest of Run
 
 	mu      sync.Mutex
 	history *history
@@ -78,7 +79,14 @@ var errClosed = api.Retryablef(api.Unavailable, "mknetd is stopping")
 
 // New makes a Log. Call Watch for all recorded endpoints, and then Run.
 func New(cfg Config) *Log {
-	return &Log{cfg: cfg, legends: legends{}, opened: make(chan struct{}), added: make(chan struct{}), readers: make(chan struct{}, 2)}
+	return &Log{
+		cfg:     cfg,
+		legends: legends{},
+		opened:  make(chan struct{}),
+		added:   make(chan struct{}),
+		readers: make(chan struct{}, 2),
+		watched: wakeup.NewSignal(),
+	}
 }
 
 func (l *Log) openLocked() error {
@@ -117,6 +125,7 @@ func (l *Log) Watch(ep *endpoint.Endpoint, rules []policy.Rules) (legend uint32,
 		return 0, false
 	}
 	l.unwatched.Delete(o.id())
+	l.watched.Send()
 	l.settleLocked(o.id())
 	log := l.logLocked(o.id())
 	log.owner = o
@@ -272,15 +281,33 @@ func (l *Log) Run(ctx context.Context) {
 		defer l.startFile(ctx)()
 	}
 	swept := time.Now()
-	for wakeup.Tick(ctx, drainEvery) {
+	for first := true; wakeup.Tick(ctx, drainEvery); first = false {
 		l.mu.Lock()
 		err := l.drainLocked()
-		if err == nil && time.Since(swept) > sweepEvery {
+		sweeps := err == nil && time.Since(swept) > sweepEvery
+		if sweeps {
 			err, swept = l.sweepLocked(), time.Now()
+		}
+		rests := err == nil && (first || sweeps) && l.isUnusedLocked()
+		if rests {
+			l.watched.Clear()
 		}
 		l.mu.Unlock()
 		l.recordErr.Store(&err)
+		if rests {
+			select {
+			case <-ctx.Done():
+			case <-l.watched:
+			case <-time.After(sweepEvery):
+			}
+		}
 	}
+}
+
+// isUnusedLocked returns true if no record can come before the next Watch, because no endpoint has a share of the ring.
+func (l *Log) isUnusedLocked() bool {
+	shares, err := l.history.kernel.Shares()
+	return err == nil && !slices.ContainsFunc(shares, func(id uint64) bool { return id != 0 })
 }
 
 // Lost returns how many records have found no room in the ring since the node's boot.

@@ -1,6 +1,7 @@
 package links
 
 import (
+	"context"
 	"io/fs"
 	"net/netip"
 	"slices"
@@ -10,6 +11,8 @@ import (
 
 	"mknet/internal/ipnet"
 	"mknet/internal/procsys"
+	"mknet/internal/wakeup"
+	"mknet/mknetd/internal/system/nlio"
 	"mknet/spec/endpoint"
 )
 
@@ -32,6 +35,19 @@ func ForwardingOff(f endpoint.Family, link string) bool {
 		v, _ = procsys.Read(conf6 + "all/forwarding")
 	}
 	return v == "0"
+}
+
+// NotifyForwarding sends due when the kernel reports a changed sysctl of the family, until ctx ends.
+func NotifyForwarding(ctx context.Context, f endpoint.Family, due wakeup.Signal) {
+	group := uint32(unix.RTNLGRP_IPV4_NETCONF)
+	if f == endpoint.IPv6 {
+		group = unix.RTNLGRP_IPV6_NETCONF
+	}
+	nlio.Notify(ctx, nlio.Groups{
+		Protocol: unix.NETLINK_ROUTE,
+		Numbers:  []uint32{group},
+		Types:    []uint16{unix.RTM_NEWNETCONF},
+	}, due)
 }
 
 // ForwardAgain turns on forwarding for the host link of an endpoint, unless the link is gone.

@@ -52,6 +52,11 @@ type Status struct {
 	Err          error
 }
 
+// isClear returns true if the reading has left nothing that a later one must take back.
+func (s Status) isClear() bool {
+	return len(s.Restrictions) == 0 && s.Largest == 0 && s.Most == 0 && s.Err == nil
+}
+
 // Keeper keeps the shares. Status works on the zero value, and concurrently with Run.
 type Keeper struct {
 	status atomic.Pointer[Status]
@@ -63,6 +68,12 @@ type Config struct {
 	Ports     int                   // of a protocol, that NAT can use towards one server
 	Endpoints func() [][]netip.Addr // the addresses of each current endpoint, IPv4 first
 	Log       *slog.Logger
+
+	// Records lets Run rest without endpoints.
+	Records interface {
+		Count() int
+		Notify(due wakeup.Signal)
+	}
 }
 
 // Status returns the result of the last reading.
@@ -75,7 +86,13 @@ func (k *Keeper) Run(ctx context.Context, cfg Config) {
 	defer entries.Close()
 	var last, rested time.Time
 	count, headroom, size, acted := 0, 0, tableSize(), false
-	for wakeup.Tick(ctx, pollEvery) {
+	needed := wakeup.NewSignal()
+	cfg.Records.Notify(needed)
+	for needed.Tick(ctx, pollEvery) {
+		if cfg.Records.Count() == 0 && k.Status().isClear() {
+			continue
+		}
+		needed.Send()
 		before := count
 		count, _ = entries.Read()        // 0 without the module
 		headroom -= max(count-before, 0) // entries that left may belong to another resource

@@ -3,6 +3,7 @@ package resolver
 import (
 	"context"
 	"errors"
+	"net"
 	"os"
 	"slices"
 	"sync"
@@ -14,6 +15,7 @@ import (
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/metrics"
 	"mknet/mknetd/internal/names/forwarder"
+	"mknet/mknetd/internal/system/filewatch"
 )
 
 const (
@@ -54,24 +56,51 @@ func (m Monitor) Collect(to metrics.Scrape) {
 }
 
 // Watch ends the redirect of a resolver that was killed and not replaced, until you call stop.
-func (m Monitor) Watch() (stop func()) {
+func (m Monitor) Watch(files *filewatch.Watcher) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var watching sync.WaitGroup
-	watching.Go(func() { m.watch(ctx) })
+	watching.Go(func() { m.watch(ctx, files, monitorInterval, func() error { return endRedirect(m.Pins) }) })
 	return func() { cancel(); watching.Wait() }
 }
 
-func (m Monitor) watch(ctx context.Context) {
-	for wasGone := false; ; {
-		gone := isGone(m.Control)
-		if gone && wasGone {
-			_ = endRedirect(m.Pins) // the next round tries again
-		}
-		wasGone = gone
-		if !wakeup.Sleep(ctx, monitorInterval) {
-			return
+// watch calls end if the resolver is gone at two turns in a row. It rests until the resolver hangs up, or the file of
+// its socket changes. A pidfd would not do, because a resolver passes the socket on to its successor.
+func (m Monitor) watch(ctx context.Context, files *filewatch.Watcher, interval time.Duration, end func() error) {
+	due := wakeup.NewSignal()
+	for wasGone := false; ctx.Err() == nil; {
+		files.Notify(due, m.Control)
+		conn, err := call(m.Control, askToHold, scrapeTime)
+		switch {
+		case err == nil:
+			wasGone = false
+			tickWhileHolding(ctx, conn, due, interval)
+		case meansGone(err) && wasGone:
+			err = end()
+			wasGone = err != nil
+			if err != nil {
+				due.Send()
+			}
+			due.Tick(ctx, interval)
+		default:
+			wasGone = meansGone(err)
+			wakeup.Sleep(ctx, interval)
 		}
 	}
+}
+
+// tickWhileHolding waits for the tick after due, or after the end of the connection. It closes the connection.
+func tickWhileHolding(ctx context.Context, conn net.Conn, due wakeup.Signal, interval time.Duration) {
+	var holder sync.WaitGroup
+	defer holder.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	holder.Go(func() {
+		hold(ctx, conn)
+		if ctx.Err() == nil {
+			due.Send()
+		}
+	})
+	due.Tick(ctx, interval)
 }
 
 // isGone returns true if no process has the control socket.
@@ -80,6 +109,10 @@ func isGone(control string) bool {
 	if err == nil {
 		_ = conn.Close() // it has no reply
 	}
+	return meansGone(err)
+}
+
+func meansGone(err error) bool {
 	return errors.Is(err, unix.ECONNREFUSED) || errors.Is(err, os.ErrNotExist)
 }
 

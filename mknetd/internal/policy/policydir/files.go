@@ -15,6 +15,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"mknet/internal/atomicfile"
+	"mknet/internal/wakeup"
+	"mknet/mknetd/internal/system/filewatch"
 	"mknet/spec/api"
 	"mknet/spec/crash"
 	"mknet/spec/policy"
@@ -177,23 +179,23 @@ func writeApplied(dir string, all []Entry, text []byte) error {
 // a change of files, for example if the disk was full.
 const retryEvery = 30 * time.Second
 
-// Watch calls f at once, and again after the folder has changed, until ctx ends. It
-// polls, because missing folders and network file systems send no events. It waits
+// Watch calls f at once, and again after the folder has changed, until ctx ends. It waits
 // until a change is one interval old, so that f does not read half a file.
-func Watch(ctx context.Context, dir string, interval time.Duration, f func() error) {
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
+func Watch(ctx context.Context, files *filewatch.Watcher, dir string, interval time.Duration, f func() error) {
+	due := wakeup.NewSignal()
 	taken, failed, tried := "nothing yet", false, time.Time{}
-	for seen := stamp(dir); ; {
+	for seen := stamp(dir); ctx.Err() == nil; {
+		files.Notify(due, dir)
+		next := time.Now().Add(interval)
 		now := stamp(dir)
 		if now == seen && (now != taken || failed && time.Since(tried) >= retryEvery) {
 			taken, failed, tried = now, f() != nil, time.Now()
 		}
 		seen = now
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
+		if now != taken || failed || time.Now().After(next) {
+			wakeup.Sleep(ctx, time.Until(next))
+		} else {
+			due.Tick(ctx, interval)
 		}
 	}
 }
