@@ -24,7 +24,7 @@ type Watcher struct {
 	work   sync.WaitGroup
 
 	mu        sync.Mutex
-	current   *watches // nil until the next Notify
+	current   *watches // nil before the first Notify, and after an error
 	loops     map[wakeup.Signal]bool
 	pollUntil time.Time
 }
@@ -58,27 +58,43 @@ func (w *Watcher) join(due wakeup.Signal) *watches {
 		return nil
 	}
 	if w.current == nil {
-		next, err := openWatches()
-		if err != nil {
-			return nil // a limit is reached, and the next call tries again
-		}
-		w.current = next
-		w.work.Go(func() { w.serve(next) })
+		w.renewLocked()
+	}
+	if w.current == nil {
+		return nil
+	}
+	if len(w.loops) == 0 {
+		w.current.mounts.changed.Clear() // no path was resolved yet
+		w.current.used.Send()
 	}
 	w.loops[due] = true
 	return w.current
 }
 
-// serve signals all loops after the first change.
+// renewLocked opens empty watches, unless a limit is reached or the Watcher is closed.
+func (w *Watcher) renewLocked() {
+	w.current = nil
+	if w.ctx.Err() != nil {
+		return
+	}
+	if next, err := openWatches(); err == nil {
+		w.current = next
+		w.work.Go(func() { w.serve(next) })
+	}
+}
+
+// serve signals all loops after the first change. The next watches open at once, so that the process keeps its
+// number of descriptors.
 func (w *Watcher) serve(current *watches) {
 	defer current.close()
+	wakeup.Wait(w.ctx, current.used)
 	noisy := current.await(w.ctx)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if noisy {
 		w.pollUntil = time.Now().Add(noisyPause)
 	}
-	w.current = nil
+	w.renewLocked()
 	for due := range w.loops {
 		due.Send()
 	}

@@ -114,6 +114,22 @@ func TestChangeForOneLoopSignalsAll(t *testing.T) {
 	l.wantSignal("the end of its watches")
 }
 
+func TestChangesKeepTheNumberOfDescriptors(t *testing.T) {
+	l := newLab(t, "")
+	l.rest("other/f")
+	before, err := os.ReadDir("/proc/self/fd")
+	netlab.Must(t, err)
+	l.run("mount -t tmpfs none other; umount other")
+	l.wantSignal("two mounts")
+	netlab.Eventually(t, maxAge/2, func() error {
+		now, err := os.ReadDir("/proc/self/fd")
+		if len(now) != len(before) {
+			return fmt.Errorf("got %d descriptors, want %d", len(now), len(before))
+		}
+		return err
+	})
+}
+
 func TestOverflowSignals(t *testing.T) {
 	l := newLab(t, "")
 	l.rest("etc/f")

@@ -5,14 +5,17 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/internal/wakeup"
 )
 
 const mountsPath = "/proc/self/mounts"
 
-// mountTable reports the next mount or unmount, for which inotify has no event. See proc_pid_mounts(5).
+// mountTable reports each mount and unmount, for which inotify has no event. See proc_pid_mounts(5).
 type mountTable struct {
 	file    *os.File
-	changed chan struct{} // closed after a change, or an error
+	changed wakeup.Signal
+	ended   chan struct{} // closed after close, or an error
 }
 
 // watchMounts opens the table twice. The kernel tells each descriptor of a change only once (fs/proc_namespace.c,
@@ -30,13 +33,16 @@ func watchMounts() (*mountTable, error) {
 	if err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
-	m := &mountTable{file: file, changed: make(chan struct{})}
+	m := &mountTable{file: file, changed: wakeup.NewSignal(), ended: make(chan struct{})}
 	go func() {
-		defer close(m.changed)
+		defer close(m.ended)
 		defer unix.Close(second)
-		_ = poller.Read(func(uintptr) bool { // an error counts as a change
+		_ = poller.Read(func(uintptr) bool { // it always returns an error
 			ready, err := unix.Poll([]unix.PollFd{{Fd: int32(second), Events: unix.POLLPRI}}, 0)
-			return ready > 0 || err != nil
+			if ready > 0 || err != nil {
+				m.changed.Send()
+			}
+			return false
 		})
 	}()
 	return m, nil
@@ -44,5 +50,5 @@ func watchMounts() (*mountTable, error) {
 
 func (m *mountTable) close() {
 	_ = m.file.Close() // it was only read
-	<-m.changed
+	<-m.ended
 }

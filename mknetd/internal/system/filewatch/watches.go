@@ -9,6 +9,8 @@ import (
 
 	"github.com/fsnotify/fsnotify"
 	"golang.org/x/time/rate"
+
+	"mknet/internal/wakeup"
 )
 
 const (
@@ -25,6 +27,7 @@ const (
 type watches struct {
 	inotify *fsnotify.Watcher
 	mounts  *mountTable
+	used    wakeup.Signal // sent by the first loop
 
 	covered sync.Map // the result of cover, by path
 	inodes  sync.Map // the path that the events of an inode have, which is the first one to it
@@ -41,7 +44,7 @@ func openWatches() (*watches, error) {
 	if err != nil {
 		return nil, errors.Join(err, inotify.Close())
 	}
-	return &watches{inotify: inotify, mounts: mounts}, nil
+	return &watches{inotify: inotify, mounts: mounts, used: wakeup.NewSignal()}, nil
 }
 
 // await returns when a covered path may have changed, or when other files are too noisy.
@@ -56,6 +59,7 @@ func (w *watches) await(ctx context.Context) (noisy bool) {
 			}
 		case <-w.inotify.Errors: // events are lost
 		case <-w.mounts.changed:
+		case <-w.mounts.ended:
 		case <-tooOld:
 		case <-ctx.Done():
 		}
