@@ -46,9 +46,14 @@ func containerDir(ctx context.Context, id string, ofDocker bool) string {
 	return ""
 }
 
-// mayBeLeftOver returns true for the kinds of files that isLeftover judges.
-func mayBeLeftOver(name string) bool {
-	return slices.Contains([]string{store.OverrideSuffix, store.ListedSuffix, store.ListSuffix}, filepath.Ext(name))
+// mayHaveLeftovers returns true if the store has a kind of file that isLeftover judges, or cannot be listed.
+func (s *Server) mayHaveLeftovers() bool {
+	files, err := os.ReadDir(s.store.Dir)
+	if err != nil {
+		return !os.IsNotExist(err)
+	}
+	kinds := []string{store.OverrideSuffix, store.ListedSuffix, store.ListSuffix}
+	return slices.ContainsFunc(files, func(f os.DirEntry) bool { return slices.Contains(kinds, filepath.Ext(f.Name())) })
 }
 
 func (s *Server) isLeftover(name string) bool {

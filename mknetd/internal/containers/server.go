@@ -17,7 +17,6 @@ import (
 	"log/slog"
 	"net/http"
 	"os"
-	"slices"
 	"sync"
 
 	"mknet/mknetd/internal/config"
@@ -90,11 +89,15 @@ func Start(
 func (s *Server) sweepRegularly(ctx context.Context, files *filewatch.Watcher) {
 	due := s.store.Changed
 	for {
-		files.Notify(due, podman.TeardownDir, s.store.Dir)
+		if s.members.NeedsSweep() {
+			due.Send()
+		} else {
+			files.Notify(due, podman.TeardownDir, s.store.Dir)
+		}
 		err := s.podman.FinishTeardowns(ctx) // a setup reports the error
 		s.docker.Follow(ctx)
 		s.members.RemoveLeftovers(s.isLeftover)
-		if err != nil || s.members.NeedsSweep() || slices.ContainsFunc(s.store.Files(""), mayBeLeftOver) {
+		if err != nil || s.members.NeedsSweep() || s.mayHaveLeftovers() {
 			due.Send()
 		}
 		if !due.Tick(ctx, members.SweepEvery) {

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
+	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -94,7 +96,11 @@ func (d *dnsFollower) follow(ctx context.Context, due wakeup.Signal) (pause time
 	if d.store.Count() == 0 {
 		return 0
 	}
-	d.files.Notify(due, append(hostdns.Paths(), policy.HostsPath)...)
+	paths := append(hostdns.Paths(), policy.HostsPath)
+	d.files.Notify(due, paths...)
+	if slices.ContainsFunc(paths, d.isUnreadable) {
+		pause = dnsEvery
+	}
 	if err := d.hosts.follow(ctx, policy.Hosts()); err != nil && ctx.Err() == nil {
 		d.log.Warn("cannot give a list the host's /etc/hosts yet, trying again", "err", err)
 		pause = maxRetry
@@ -113,6 +119,12 @@ func (d *dnsFollower) follow(ctx context.Context, due wakeup.Signal) (pause time
 		return max(pause, dnsEvery)
 	}
 	return pause
+}
+
+// isUnreadable returns true if a file exists and cannot be read. Such an error can pass without an event.
+func (d *dnsFollower) isUnreadable(path string) bool {
+	_, err := fs.ReadFile(d.root, strings.TrimPrefix(path, "/"))
+	return err != nil && !errors.Is(err, fs.ErrNotExist)
 }
 
 // outdated returns the records that differ from the host.

@@ -95,8 +95,13 @@ func (e *Engine) newWatcher() *watcher {
 }
 
 func (e *Engine) newForwardingRepair(f endpoint.Family) *forwardingRepair {
+	due := wakeup.NewSignal()
+	if f == endpoint.IPv6 {
+		due = e.host.IPv6Started
+	}
 	return &forwardingRepair{
 		family: f,
+		due:    due,
 		log:    e.log,
 		store:  e.store,
 		counts: e.counts,

@@ -30,6 +30,7 @@ const (
 // not wait in the queue, where a full host's checks take many seconds. Only one goroutine may use it.
 type forwardingRepair struct {
 	family endpoint.Family
+	due    wakeup.Signal // ends a rest
 	log    *slog.Logger
 	store  recordReader
 	counts *metrics.Counts
@@ -50,15 +51,14 @@ type forwardingRepair struct {
 
 // run looks for a reset until ctx ends.
 func (r *forwardingRepair) run(ctx context.Context) {
-	due := wakeup.NewSignal()
-	r.store.Notify(due)
+	r.store.Notify(r.due)
 	var reports sync.WaitGroup
 	defer reports.Wait()
-	reports.Go(func() { links.NotifyForwarding(ctx, r.family, due) })
-	for due.Tick(ctx, resetsEvery) {
+	reports.Go(func() { links.NotifyForwarding(ctx, r.family, r.due) })
+	for r.due.Tick(ctx, resetsEvery) {
 		r.check(ctx)
 		if r.mustPoll() {
-			due.Send()
+			r.due.Send()
 		}
 	}
 }

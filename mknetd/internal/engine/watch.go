@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -131,15 +132,15 @@ func (w *watcher) reconcileInRounds(ctx context.Context) {
 		}
 		pause, _ := roundPace(w.auditInterval, len(all))
 		together := min(1+len(all)/10, 10) // waking up costs about as much as a check
-		for i := range len(all) + 1 {
-			if i%together == 0 {
-				steps := min(together, len(all)+1-i)
-				if !wakeup.Sleep(ctx, time.Duration(steps)*pause) {
-					return
-				}
+		if !wakeup.Sleep(ctx, pause) {
+			return
+		}
+		for batch := range slices.Chunk(all, together) {
+			for _, gen := range batch {
+				w.queue.Add(gen)
 			}
-			if i < len(all) {
-				w.queue.Add(all[i])
+			if !wakeup.Sleep(ctx, time.Duration(len(batch))*pause) {
+				return
 			}
 		}
 	}

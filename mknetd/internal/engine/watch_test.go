@@ -75,7 +75,7 @@ func TestWatcherSpreadsARoundOverTheInterval(t *testing.T) {
 	})
 }
 
-func TestBatchesDoNotLengthenARound(t *testing.T) {
+func TestBatchesDelayNoCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const endpoints = 21
 		const round = (endpoints + 1) * time.Second
@@ -90,9 +90,8 @@ func TestBatchesDoNotLengthenARound(t *testing.T) {
 		w := &watcher{auditInterval: round, store: st, queue: emptyQueue(t, st, round), counts: metrics.NewCounts()}
 		go w.reconcileInRounds(t.Context())
 		for range 3 {
-			wantQueued(t, w.queue, 2*time.Second)
 			wantQueued(t, w.queue, time.Second, all[:3]...)
-			wantQueued(t, w.queue, round-3*time.Second, all[3:]...)
+			wantQueued(t, w.queue, round-time.Second, all[3:]...)
 		}
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/firewall"
@@ -36,6 +37,8 @@ type Config struct {
 // Shared knows the host, and repairs the objects that all endpoints share. Call
 // ReadIfOlder from one goroutine at a time; the other methods from any.
 type Shared struct {
+	IPv6Started wakeup.Signal // sent when HasIPv6 may have become true
+
 	cfg      Config
 	log      *slog.Logger
 	links    *links.Host
@@ -66,7 +69,8 @@ type Shared struct {
 	ports    map[endpoint.Family]*ports
 	quotas   shares.Keeper
 
-	portsRest atomic.Bool // the host has had no endpoint, so its list of sockets may be old
+	portsRest    atomic.Bool // the host has had no endpoint, so its list of sockets may be old
+	portsRefresh sync.Mutex  // lets parallel ADDs share one listing
 
 	sightings *conntrack.Sightings // nil if the kernel is too old
 
@@ -79,6 +83,8 @@ type Shared struct {
 func New(cfg Config, log *slog.Logger, l *links.Host, fw *firewall.Firewall, store *records.Store) *Shared {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Shared{
+		IPv6Started: wakeup.NewSignal(),
+
 		cfg:      cfg,
 		log:      log,
 		links:    l,

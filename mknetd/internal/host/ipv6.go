@@ -119,6 +119,7 @@ func (s *Shared) forwardIPv6(ctx context.Context, firewall6 *firewall.Firewall, 
 	if _, err := s.ensureRules6(ctx, firewall6, s.store.List()); err != nil && !firewall.OpensNothing(err) {
 		return err
 	}
+	defer s.IPv6Started.Send()
 	return s.firewall.Join(ctx, firewall6) // the next EnsureRules reports a refused table
 }
 

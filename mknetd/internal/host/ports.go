@@ -78,8 +78,9 @@ func (s *Shared) followPorts() {
 	recorded := wakeup.NewSignal()
 	s.store.Notify(recorded)
 	var last error
+	wasEmpty := false // before the last pass, which then has forgotten the ports of deleted endpoints
 	for {
-		if last == nil && s.portsMayRest() {
+		if last == nil && wasEmpty && s.portsMayRest() {
 			s.portsRest.Store(true)
 			select {
 			case <-s.ctx.Done():
@@ -88,6 +89,7 @@ func (s *Shared) followPorts() {
 				changed.Send() // for the select below
 			}
 		}
+		wasEmpty = s.store.Count() == 0
 		reported := true
 		select {
 		case <-s.ctx.Done():
@@ -127,6 +129,11 @@ func (s *Shared) RefreshPorts(ctx context.Context) {
 	done := make(chan struct{})
 	s.work.Go(func() {
 		defer close(done)
+		s.portsRefresh.Lock()
+		defer s.portsRefresh.Unlock()
+		if !s.portsRest.Load() { // another ADD was first
+			return
+		}
 		for _, fw := range s.firewall.Families() {
 			_ = s.updatePorts(s.ctx, fw, false) // followPorts tries again, and logs the error
 		}
