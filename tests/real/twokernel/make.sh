@@ -59,8 +59,17 @@ children() {
 	done
 }
 
+# near_misses runs the eBPF programs' tests of edges on the oldest kernel.
+near_misses() {
+	scripts/child-tools.sh 6.1
+	go test -c -vet=off -ldflags=-s -o bin/tools/datapath.test ./mknetd/internal/kernel/datapath
+	env -C mknetd/internal/kernel/datapath "$PWD/$here/on-kernel.sh" 6.1 "$PWD/bin/tools/datapath.test" \
+		-test.run NearMiss -test.timeout 30m
+}
+
 hosts() {
 	scripts/child-tools.sh
+	[[ " ${kernels[*]} " != *" 6.1 "* ]] || near_misses
 	[[ " ${kernels[*]} " != *" minimal "* ]] || scripts/setup.sh $here/packages.txt $here/build-packages.txt
 	go test -c -vet=off -ldflags=-s -o bin/tools/hostile.test ./tests/node/hostile
 	go test -c -vet=off -ldflags=-s -o bin/tools/cluster.test ./mknetd/internal/cluster
