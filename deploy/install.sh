@@ -52,3 +52,7 @@ echo 'mknetd completion fish | source' >"$to$prefix/share/fish/vendor_completion
 [ -e "$to/etc/mknetd/config.yaml" ] || install -D -m 600 -t "$to/etc/mknetd" deploy/config.yaml
 
 [ -n "$to" ] || deploy/debian/postinst local "$old"
+case :$PATH: in
+*":$prefix/sbin:"*) ;;
+*) [ -n "$to" ] || echo "warning: the programs are in $prefix/sbin: add that directory to your PATH" >&2 ;;
+esac

@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
 	"mknet/tests/lab/netlab"
@@ -15,7 +16,13 @@ func TestArchiveInstallsAsItsReadmeSays(t *testing.T) {
 	tree := t.TempDir()
 	netlab.Must(t, os.Symlink(filepath.Dir(netlab.Program(t, "mknetd")), tree+"/bin"))
 	netlab.Run(t, "../../../scripts/archive.sh", tree)
-	netlab.Run(t, "make", "-C", tree, "install")
+	const warning = "add that directory to your PATH"
+	for path, warns := range map[string]bool{"/usr/sbin:/usr/bin": true, prefix + "/sbin:/usr/sbin:/usr/bin": false} {
+		out := netlab.Run(t, "env", "PATH="+path, "sh", "-c", `make -C "$0" install 2>&1`, tree)
+		if strings.Contains(out, warning) != warns {
+			t.Errorf("PATH=%s: want a warning: %t, got\n%s", path, warns, out)
+		}
+	}
 	completions := []string{
 		prefix + "/share/bash-completion/completions/mknetd",
 		prefix + "/share/zsh/site-functions/_mknetd",
