@@ -2,16 +2,15 @@ package pump
 
 import (
 	"encoding/binary"
-	"errors"
 	"math/rand/v2"
 	"os"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"golang.org/x/sys/unix"
 
 	wire "mknet/spec/pump"
-	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/suite"
 )
 
@@ -139,7 +138,7 @@ func TestFlowsKeepTheirOrder(t *testing.T) {
 			next()
 		}
 	}
-	for b.bytes > 0 {
+	for range packets {
 		next()
 	}
 	if dropped == 0 || left+dropped != packets {
@@ -181,12 +180,16 @@ func TestOnlyTheLongestQueueLosesPackets(t *testing.T) {
 // The peer gives no credit. The rest of the window is too small for bulk traffic, but not for a small packet.
 func TestSmallPacketOvertakesOnAMessageTransport(t *testing.T) {
 	suite.Root(t)
+	bubble(t, smallPacketOvertakes)
+}
+
+func smallPacketOvertakes(t *testing.T) {
 	cfg := config()
 	cfg.MaxMessageBytes, cfg.Granted = 4028, []wire.Window{wire.RingWindow(63, 4028)}
-	a, b := stream(t)
+	a, b := bubbleStream(t)
 	far := &peer{Conn: b}
-	q, kernel := newTun(t, false)
-	growBuffer(t, kernel)
+	q, kernel := newBubbleTun(t, false)
+	growBuffer(t, kernel.file)
 	const bulk, inWindow = 20, 2
 	for i := range uint32(bulk) {
 		put(t, kernel, false, ofFlow(1, large, i))
@@ -201,12 +204,8 @@ func TestSmallPacketOvertakesOnAMessageTransport(t *testing.T) {
 	for range inWindow {
 		next()
 	}
-	netlab.Eventually(t, limit, func() error {
-		if cfg.Counters.Snapshot().CreditWaits == 0 {
-			return errors.New("the pump does not wait for credit yet")
-		}
-		return nil
-	})
+	synctest.Wait()
+	equal(t, "waits for credit", cfg.Counters.Snapshot().CreditWaits, 1)
 	put(t, kernel, false, ofFlow(22, small, 0))
 	if p := next(); len(p) != small {
 		t.Fatalf("the small packet waits behind packet %d of the bulk flow", numberOf(p))

@@ -3,9 +3,12 @@ package pump
 import (
 	"context"
 	"encoding/binary"
+	"fmt"
+	"io"
 	"net"
 	"os"
-	"sync"
+	"reflect"
+	"slices"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -13,14 +16,34 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/idle"
 	wire "mknet/spec/pump"
 	"mknet/tests/lab/netlab"
 )
 
 func TestMain(m *testing.M) { netlab.Main(m) }
 
-// limit is long, because the machine may be busy.
-const limit = 5 * time.Minute
+// patience is for one step on the real clock, such as a packet. It is long, because the machine may be busy.
+const patience = 30 * time.Second
+
+// limit is patience until a test has failed. Then it is short, or each further case would wait for a broken pump.
+var limit = patience
+
+func equal[T any](t *testing.T, what string, got, want T) {
+	t.Helper()
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("%s: got %.400s, want %.400s", what, fmt.Sprintf("%+v", got), fmt.Sprintf("%+v", want))
+	}
+}
+
+// hurryAfterFailure lowers limit if the test fails.
+func hurryAfterFailure(t testing.TB) {
+	t.Cleanup(func() {
+		if t.Failed() {
+			limit = time.Second
+		}
+	})
+}
 
 // fakeTun is a datagram socket that acts like a queue of a TUN: each read and write is one
 // packet.
@@ -68,6 +91,7 @@ func newTun(t testing.TB, vnet bool) (*fakeTun, *os.File) {
 // stream returns the two ends of a connection.
 func stream(t testing.TB) (a, b net.Conn) {
 	t.Helper()
+	hurryAfterFailure(t)
 	p := socketpair(t, unix.SOCK_STREAM)
 	var conns [2]net.Conn
 	for i, f := range p {
@@ -87,7 +111,7 @@ func config() Config {
 	windows := []wire.Window{wire.BulkWindow, wire.LatencyWindow}
 	return Config{
 		MTUBytes: 1400, LocalOffloads: wire.AllOffloads, PeerOffloads: wire.AllOffloads, Counters: new(Counters),
-		Grant: windows, Granted: windows, DeadAfter: limit, // tests may play a silent peer
+		Grant: windows, Granted: windows, DeadAfter: time.Hour, // tests may play a silent peer
 	}
 }
 
@@ -98,12 +122,20 @@ type running struct {
 }
 
 func start(t testing.TB, cfg Config, queues []device, lanes []Lane) *running {
-	t.Helper()
-	ctx, cancel := context.WithCancelCause(context.Background())
+	return startOn(t, idle.Link{}, cfg, queues, lanes)
+}
+
+func startOn(t testing.TB, link idle.Link, cfg Config, queues []device, lanes []Lane) *running {
+	ctx, cancel := context.WithCancelCause(idle.With(context.Background(), link))
 	r := &running{cancel, make(chan error, 1)}
-	var wg sync.WaitGroup
-	wg.Go(func() { r.err <- newSession(cfg, queues, lanes).run(ctx) })
-	t.Cleanup(func() { cancel(nil); wg.Wait() })
+	go func() {
+		defer close(r.err)
+		r.err <- newSession(cfg, queues, lanes).run(ctx)
+	}()
+	t.Cleanup(func() {
+		cancel(nil)
+		_ = r.wait(t) // with any cause
+	})
 	return r
 }
 
@@ -129,8 +161,17 @@ func packet(n int, src byte, number uint32) []byte {
 	return p
 }
 
-func put(t testing.TB, f *os.File, vnet bool, p []byte) {
+func dataFrame(packetBytes int) []byte { return wire.Append(nil, wire.Data, packet(packetBytes, 2, 0)) }
+
+// kernelEnd is the end of a fake TUN that the test has.
+type kernelEnd interface {
+	io.ReadWriter
+	SetDeadline(time.Time) error
+}
+
+func put(t testing.TB, f kernelEnd, vnet bool, p []byte) {
 	t.Helper()
+	netlab.Must(t, f.SetDeadline(time.Now().Add(limit)))
 	if vnet {
 		p = append(wire.VnetHeader{}.Append(nil), p...)
 	}
@@ -139,8 +180,9 @@ func put(t testing.TB, f *os.File, vnet bool, p []byte) {
 	}
 }
 
-func get(t testing.TB, f *os.File, vnet bool) []byte {
+func get(t testing.TB, f kernelEnd, vnet bool) []byte {
 	t.Helper()
+	netlab.Must(t, f.SetDeadline(time.Now().Add(limit)))
 	b := make([]byte, wire.MaxFrameBytes)
 	n, err := f.Read(b)
 	if err != nil {
@@ -167,33 +209,36 @@ func (p *peer) next(t testing.TB, skip ...wire.Type) wire.Frame {
 	if err := p.SetReadDeadline(time.Now().Add(limit)); err != nil {
 		t.Fatal(err)
 	}
-read:
+	for {
+		f, err := p.read()
+		if err != nil {
+			t.Fatalf("wait for a frame from the pump: %v", err)
+		}
+		if !slices.Contains(skip, f.Type) {
+			return f
+		}
+	}
+}
+
+func (p *peer) read() (wire.Frame, error) {
 	for {
 		f, err := wire.Next(p.buf, false)
+		if err != nil || f.Bytes > 0 {
+			p.buf = p.buf[f.Bytes:]
+			return f, err
+		}
+		b := make([]byte, 4096)
+		n, err := p.Read(b)
 		if err != nil {
-			t.Fatalf("frame from the pump: %v", err)
+			return f, err
 		}
-		if f.Bytes == 0 {
-			b := make([]byte, 1<<16)
-			n, err := p.Read(b)
-			if err != nil {
-				t.Fatalf("wait for a frame from the pump: %v", err)
-			}
-			p.buf = append(p.buf, b[:n]...)
-			continue
-		}
-		p.buf = p.buf[f.Bytes:]
-		for _, s := range skip {
-			if f.Type == s {
-				continue read
-			}
-		}
-		return f
+		p.buf = append(p.buf, b[:n]...)
 	}
 }
 
 func (p *peer) send(t testing.TB, b []byte) {
 	t.Helper()
+	netlab.Must(t, p.SetWriteDeadline(time.Now().Add(limit)))
 	if _, err := p.Write(b); err != nil {
 		t.Fatalf("send to the pump: %v", err)
 	}

@@ -30,29 +30,32 @@ func goldenFrames(t testing.TB) map[string][]byte {
 }
 
 func TestGoldenFramesAreUnderstood(t *testing.T) {
-	frames := goldenFrames(t)
-	r, peers, kernel, c := alone(t, nil)
-	peers[0].send(t, frames["data"])
-	peers[0].send(t, frames["data-vnet"])
-	for range 2 {
-		if got := hex.EncodeToString(get(t, kernel, true)); !strings.HasSuffix(hex.EncodeToString(frames["data"]), got) || got == "" {
-			t.Errorf("delivered %s", got)
+	bubble(t, func(t *testing.T) {
+		frames := goldenFrames(t)
+		r, peers, kernel, c := alone(t, nil)
+		peers[0].send(t, frames["data"])
+		peers[0].send(t, frames["data-vnet"])
+		for range 2 {
+			got := hex.EncodeToString(get(t, kernel, true))
+			if !strings.HasSuffix(hex.EncodeToString(frames["data"]), got) || got == "" {
+				t.Errorf("delivered %s", got)
+			}
 		}
-	}
-	peers[0].send(t, frames["ping"])
-	f := peers[0].next(t, wire.Ping)
-	if got := wire.Append(nil, f.Type, f.Body); string(got) != string(frames["pong"]) {
-		t.Errorf("ping is answered with %x, want %x", got, frames["pong"])
-	}
-	peers[0].send(t, frames["data-empty"])
-	peers[0].send(t, frames["close"])
-	var closed *PeerClosedError
-	if err := r.wait(t); !errors.As(err, &closed) || closed.Reason != wire.Unbound || closed.Text != "endpoint deleted" {
-		t.Errorf("got %v, want the reason of the golden frame", err)
-	}
-	if s := c.Snapshot(); s.RxPackets != 2 || s.Dropped("short") != 1 {
-		t.Errorf("counters %+v, want 2 packets and 1 short", s)
-	}
+		peers[0].send(t, frames["ping"])
+		f := peers[0].next(t, wire.Ping)
+		if got := wire.Append(nil, f.Type, f.Body); string(got) != string(frames["pong"]) {
+			t.Errorf("ping is answered with %x, want %x", got, frames["pong"])
+		}
+		peers[0].send(t, frames["data-empty"])
+		peers[0].send(t, frames["close"])
+		var closed *PeerClosedError
+		if err := r.wait(t); !errors.As(err, &closed) || closed.Reason != wire.Unbound || closed.Text != "endpoint deleted" {
+			t.Errorf("got %v, want the reason of the golden frame", err)
+		}
+		if s := c.Snapshot(); s.RxPackets != 2 || s.Dropped("short") != 1 {
+			t.Errorf("counters %+v, want 2 packets and 1 short", s)
+		}
+	})
 }
 
 // FuzzReceiver gives a receiver any bytes, in pieces of any size. It must return an error,

@@ -140,7 +140,8 @@ func (l *link) end(t *testing.T, cause error) {
 
 func (l *link) ping(t *testing.T, f netlab.Family, args ...string) error {
 	t.Helper()
-	_, err := l.child.Try("ping", append([]string{"-n", "-c", "3", "-i", "0.05", "-W", "5"}, append(args, f.Pick(primaryIP, primaryIP6))...)...)
+	args = append([]string{"-n", "-c", "3", "-i", "0.01", "-W", "5"}, args...)
+	_, err := l.child.Try("ping", append(args, f.Pick(primaryIP, primaryIP6))...)
 	return err
 }
 
@@ -151,9 +152,7 @@ func TestKernelPingAndMTU(t *testing.T) {
 			l := newLink(t, o)
 			l.begin(t)
 			for _, f := range netlab.Families {
-				if err := l.ping(t, f); err != nil {
-					t.Error(err)
-				}
+				netlab.Must(t, l.ping(t, f))
 				if err := l.ping(t, f, "-M", "do", "-s", f.Pick("1372", "1352")); err != nil { // 1400 with the headers
 					t.Errorf("a packet as long as the MTU: %v", err)
 				}
@@ -232,6 +231,8 @@ func transfer(t *testing.T, from, to *netlab.Namespace, addr string, size int64)
 		t.Fatal(err)
 	}
 	defer listener.Close()
+	deadline := time.Now().Add(4 * limit)
+	netlab.Must(t, listener.(*net.TCPListener).SetDeadline(deadline))
 	received := make(chan error, 1)
 	var got [sha256.Size]byte
 	go func() {
@@ -241,6 +242,7 @@ func transfer(t *testing.T, from, to *netlab.Namespace, addr string, size int64)
 			return
 		}
 		defer c.Close()
+		_ = c.SetDeadline(deadline)
 		h := sha256.New()
 		_, err = io.Copy(h, c)
 		copy(got[:], h.Sum(nil))
@@ -252,7 +254,7 @@ func transfer(t *testing.T, from, to *netlab.Namespace, addr string, size int64)
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if err := c.SetDeadline(time.Now().Add(2 * limit)); err != nil {
+	if err := c.SetDeadline(deadline); err != nil {
 		t.Fatal(err)
 	}
 	h := sha256.New()

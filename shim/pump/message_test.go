@@ -6,7 +6,6 @@ import (
 	"net"
 	"os"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -48,16 +47,19 @@ func TestWritesFitMessages(t *testing.T) {
 }
 
 func TestSessionEndsIfMessagesNeverHaveRoom(t *testing.T) {
-	a, _ := net.Pipe()
-	cfg := config()
-	cfg.MaxMessageBytes, cfg.DeadAfter = 4028, 300*time.Millisecond
-	q, _ := newTun(t, false)
-	if err := start(t, cfg, []device{q}, []Lane{{Conn: a}}).wait(t); !errors.As(err, new(*DeadPeerError)) {
-		t.Errorf("got %v, want a DeadPeerError", err)
-	}
-	if cfg.Counters.Snapshot().TransportRetries == 0 {
-		t.Error("no retry is counted")
-	}
+	bubble(t, func(t *testing.T) {
+		a, _ := net.Pipe()
+		cfg := config()
+		cfg.MaxMessageBytes = slotBytes
+		cfg.DeadAfter = DefaultDeadAfter
+		q, _ := newBubbleTun(t, false)
+		if err := start(t, cfg, []device{q}, []Lane{{Conn: a}}).wait(t); !errors.As(err, new(*DeadPeerError)) {
+			t.Errorf("got %v, want a DeadPeerError", err)
+		}
+		if cfg.Counters.Snapshot().TransportRetries == 0 {
+			t.Error("no retry is counted")
+		}
+	})
 }
 
 // MaxMessageBytes limits only this end's writes. A short read would lose the rest of a message.

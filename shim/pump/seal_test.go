@@ -3,14 +3,18 @@ package pump
 import (
 	"bytes"
 	"context"
+	"crypto/aes"
+	"crypto/cipher"
 	"errors"
 	"io"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"testing"
 	"time"
 
 	wire "mknet/spec/pump"
+	"mknet/tests/lab/netlab"
 )
 
 func lowerKeyLimit(t *testing.T, bytes uint64) {
@@ -20,32 +24,34 @@ func lowerKeyLimit(t *testing.T, bytes uint64) {
 }
 
 func TestKeyLimitLeavesRoomForAWindow(t *testing.T) {
-	if most := keyLimitBytes + wire.MaxWindowBytes + wire.MaxSealedBytes; most >= 256<<30 {
-		t.Errorf("a key may seal %d bytes, want less than 256 GiB", most)
+	if most := keyLimitBytes + wire.MaxWindowBytes + wire.MaxSealedBytes; most >= 256<<30 || most < 250<<30 {
+		t.Errorf("a key may seal %d bytes, want a little less than 256 GiB", most)
 	}
 }
 
 // The test plays a released peer, which counts nothing.
 func TestEitherKeyEndsTheSession(t *testing.T) {
-	const packets, packetBytes = 10, 1000
-	lowerKeyLimit(t, packets*packetBytes)
-	for _, sending := range []bool{true, false} {
-		a, b := stream(t)
-		q, kernel := newTun(t, false)
-		r := start(t, config(), []device{q}, []Lane{{Conn: a, Send: &Key{1}, Receive: &Key{2}}})
-		theirs := newSealer(&Key{2})
-		for i := range uint32(packets) {
-			p := packet(packetBytes, 2, i)
-			if sending {
-				put(t, kernel, false, p)
-			} else {
-				(&peer{Conn: b}).send(t, theirs.seal(wire.Append(make([]byte, wire.HeaderBytes), wire.Data, p)))
+	bubble(t, func(t *testing.T) {
+		const packets, packetBytes = 10, 1000
+		lowerKeyLimit(t, packets*packetBytes)
+		for _, sending := range []bool{true, false} {
+			a, b := bubbleStream(t)
+			q, kernel := newBubbleTun(t, false)
+			r := start(t, config(), []device{q}, []Lane{{Conn: a, Send: &Key{1}, Receive: &Key{2}}})
+			theirs := newSealer(&Key{2})
+			for i := range uint32(packets) {
+				p := packet(packetBytes, 2, i)
+				if sending {
+					put(t, kernel, false, p)
+				} else {
+					(&peer{Conn: b}).send(t, theirs.seal(wire.Append(make([]byte, wire.HeaderBytes), wire.Data, p)))
+				}
+			}
+			if err := r.wait(t); !errors.Is(err, errKeyLimit) {
+				t.Errorf("sending %t: got %v, want %v", sending, err, errKeyLimit)
 			}
 		}
-		if err := r.wait(t); !errors.Is(err, errKeyLimit) {
-			t.Errorf("sending %t: got %v, want %v", sending, err, errKeyLimit)
-		}
-	}
+	})
 }
 
 func TestKernelTCPSurvivesNewKeys(t *testing.T) {
@@ -96,13 +102,37 @@ func TestKernelTCPSurvivesNewKeys(t *testing.T) {
 		defer from.Close()
 		_, _ = from.Write(want) // the reader reports missing bytes
 	}()
+	netlab.Must(t, listener.(*net.TCPListener).SetDeadline(time.Now().Add(limit)))
 	to, err := listener.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer to.Close()
-	_ = to.SetDeadline(time.Now().Add(limit))
+	_ = to.SetDeadline(time.Now().Add(4 * limit))
 	if got, err := io.ReadAll(to); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("got %d bytes and %v, want the %d that were sent", len(got), err, len(want))
 	}
+}
+
+// Two ends of one release would agree on a wrong nonce, so the test seals as spec/pump.md says.
+func TestBytesOfSealedFrames(t *testing.T) {
+	key := Key{31: 1}
+	block, err := aes.NewCipher(key[:])
+	netlab.Must(t, err)
+	gcm, err := cipher.NewGCM(block)
+	netlab.Must(t, err)
+	const frames = 3
+	lowerKeyLimit(t, uint64(frames*len(batch("frames"))))
+	sender := laneSealer(nil, &key)
+	receiver := laneSealer(gcm, new(Key))
+	header := []byte{0, 0, 0, 1 + 6 + 16, 7}
+	for number := range byte(frames) {
+		netlab.Must(t, errors.Join(sender.checkLimit(), receiver.checkLimit()))
+		body := gcm.Seal(nil, []byte{11: number}, []byte("frames"), header)
+		equal(t, "sealed", sender.seal(batch("frames")), slices.Concat(header, body))
+		plain, err := receiver.open(header, body)
+		netlab.Must(t, err)
+		equal(t, "opened", string(plain), "frames")
+	}
+	equal(t, "at the limit", []error{sender.checkLimit(), receiver.checkLimit()}, []error{errKeyLimit, errKeyLimit})
 }

@@ -109,13 +109,15 @@ func TestLongQueuesAreSentWhole(t *testing.T) {
 }
 
 func TestQueueGoneOnAMessageTransport(t *testing.T) {
-	q, kernel := newTun(t, false)
-	a, _ := stream(t)
-	session := start(t, ringConfig(), []device{q}, []Lane{{Conn: a}})
-	kernel.Close()
-	if err := session.wait(t); !errors.As(err, new(*QueueError)) {
-		t.Errorf("got %v, want a QueueError", err)
-	}
+	bubble(t, func(t *testing.T) {
+		q, kernel := newBubbleTun(t, false)
+		a, _ := bubbleStream(t)
+		session := start(t, ringConfig(), []device{q}, []Lane{{Conn: a}})
+		kernel.Close()
+		if err := session.wait(t); !errors.As(err, new(*QueueError)) {
+			t.Errorf("got %v, want a QueueError", err)
+		}
+	})
 }
 
 func TestExhaustedWindowLeavesAFloodInTheTUN(t *testing.T) {

@@ -7,14 +7,12 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"runtime"
 	"testing"
-	"time"
+	"testing/synctest"
 
 	"mknet/internal/idle"
 	"mknet/spec/api"
 	wire "mknet/spec/pump"
-	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/suite"
 )
 
@@ -102,25 +100,28 @@ func bothWays(t *testing.T, lanes int, sealed bool, vnet [2]bool) {
 	}
 }
 
-// alone starts a session in which the test plays the peer.
-func alone(t *testing.T, edit func(*Config, []Lane)) (*running, []*peer, *os.File, *Counters) {
+// alone starts a session in which the test plays the peer. Call it in a bubble.
+func alone(t *testing.T, edit func(*Config, []Lane)) (*running, []*peer, *bubbleSocket, *Counters) {
+	return aloneOn(t, idle.Link{}, edit)
+}
+
+func aloneOn(t *testing.T, link idle.Link, edit func(*Config, []Lane)) (*running, []*peer, *bubbleSocket, *Counters) {
 	t.Helper()
 	cfg := config()
 	var lanes []Lane
 	var peers []*peer
 	for range 2 {
-		a, b := stream(t)
+		a, b := bubbleStream(t)
 		lanes, peers = append(lanes, Lane{Conn: a}), append(peers, &peer{Conn: b})
 	}
 	if edit != nil {
 		edit(&cfg, lanes)
 	}
-	q, kernel := newTun(t, true)
-	return start(t, cfg, []device{q}, lanes), peers, kernel, cfg.Counters
+	q, kernel := newBubbleTun(t, true)
+	return startOn(t, link, cfg, []device{q}, lanes), peers, kernel, cfg.Counters
 }
 
 func TestMalformedEndsTheSession(t *testing.T) {
-	data := func(n int) []byte { return wire.Append(nil, wire.Data, packet(n, 2, 0)) }
 	for _, tt := range []struct {
 		name string
 		in   []byte
@@ -132,9 +133,9 @@ func TestMalformedEndsTheSession(t *testing.T) {
 		{"sealed frame in a plain session", wire.Append(nil, wire.Sealed, make([]byte, 100))},
 		{"report of frames that were never sent", wire.AppendCredit(nil, wire.Credit{Bytes: 1, Frames: 1})},
 		{"report for a third lane", wire.AppendCredit(nil, wire.Credit{Lane: 2})},
-		{"good frame, then bad", append(data(100), 0, 0, 0, 0, 0)},
+		{"good frame, then bad", append(dataFrame(100), 0, 0, 0, 0, 0)},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		runBubble(t, tt.name, func(t *testing.T) {
 			r, peers, _, _ := alone(t, nil)
 			peers[0].send(t, tt.in)
 			var protocol *ProtocolError
@@ -149,35 +150,41 @@ func TestMalformedEndsTheSession(t *testing.T) {
 }
 
 func TestBeyondCreditEndsTheSession(t *testing.T) {
-	// The pump reports after a quarter of the window. All frames of one read count before
-	// the next report, so a peer must exceed its window with a single write.
-	r, peers, _, _ := alone(t, func(c *Config, _ []Lane) {
-		c.Grant = []wire.Window{wire.BulkWindow, {Bytes: wire.MinWindowBytes, Messages: wire.MinWindowMessages}}
+	bubble(t, func(t *testing.T) {
+		// The pump reports after a quarter of the window. All frames of one read count before
+		// the next report, so a peer must exceed its window with a single write.
+		r, peers, _, _ := alone(t, func(c *Config, _ []Lane) {
+			c.Grant = []wire.Window{wire.BulkWindow, {Bytes: wire.MinWindowBytes, Messages: wire.MinWindowMessages}}
+		})
+		var b []byte
+		for range wire.MinWindowMessages + 1 {
+			b = append(b, wire.Append(nil, wire.Data, packet(30, 2, 0))...)
+		}
+		peers[1].send(t, b)
+		var broken *wire.CreditError
+		if err := r.wait(t); !errors.As(err, &broken) {
+			t.Errorf("got %v, want a CreditError", err)
+		}
+		peers[1].expectClose(t, wire.Protocol)
 	})
-	var b []byte
-	for range wire.MinWindowMessages + 1 {
-		b = append(b, wire.Append(nil, wire.Data, packet(30, 2, 0))...)
-	}
-	peers[1].send(t, b)
-	var broken *wire.CreditError
-	if err := r.wait(t); !errors.As(err, &broken) {
-		t.Errorf("got %v, want a CreditError", err)
-	}
-	peers[1].expectClose(t, wire.Protocol)
 }
 
 func TestCreditTravelsOnItsOwnLane(t *testing.T) {
-	small := wire.Window{Bytes: wire.MinWindowBytes, Messages: wire.MinWindowMessages}
-	_, peers, _, _ := alone(t, func(c *Config, _ []Lane) { c.Grant = []wire.Window{small, small} })
-	for lane, p := range peers {
-		p.send(t, bytes.Repeat(wire.Append(nil, wire.Data, packet(30, 2, 0)), wire.MinWindowMessages/2))
-		if f := p.next(t, wire.Ping); f.Type != wire.Credits || int(wire.CreditOf(f.Body).Lane) != lane {
-			t.Errorf("lane %d got %+v, want its own credit", lane, f)
+	bubble(t, func(t *testing.T) {
+		small := wire.Window{Bytes: wire.MinWindowBytes, Messages: wire.MinWindowMessages}
+		_, peers, _, _ := alone(t, func(c *Config, _ []Lane) { c.Grant = []wire.Window{small, small} })
+		for lane, p := range peers {
+			p.send(t, bytes.Repeat(wire.Append(nil, wire.Data, packet(30, 2, 0)), wire.MinWindowMessages/2))
+			if f := p.next(t, wire.Ping); f.Type != wire.Credits || int(wire.CreditOf(f.Body).Lane) != lane {
+				t.Errorf("lane %d got %+v, want its own credit", lane, f)
+			}
 		}
-	}
+	})
 }
 
-func TestWithoutCreditNothingIsRead(t *testing.T) {
+func TestWithoutCreditNothingIsRead(t *testing.T) { bubble(t, testWithoutCreditNothingIsRead) }
+
+func testWithoutCreditNothingIsRead(t *testing.T) {
 	const window = wire.MinWindowBytes
 	r, peers, kernel, c := alone(t, func(c *Config, _ []Lane) {
 		c.Granted = []wire.Window{{Bytes: window, Messages: 1000}, wire.LatencyWindow}
@@ -198,12 +205,8 @@ func TestWithoutCreditNothingIsRead(t *testing.T) {
 		got.Bytes += uint64(f.Bytes)
 		got.Frames++
 	}
-	netlab.Eventually(t, limit, func() error {
-		if c.Snapshot().CreditWaits == 0 {
-			return errors.New("the pump has not begun to wait for credit")
-		}
-		return nil
-	})
+	synctest.Wait()
+	equal(t, "waits for credit", c.Snapshot().CreditWaits, 1)
 	// Each report allows the next frames, but never more than the window. Up to 0.4, all come on the last lane.
 	for range 20 {
 		peers[1].send(t, wire.AppendCredit(nil, wire.Credit{Lane: 0, Bytes: got.Bytes, Frames: got.Frames}))
@@ -227,90 +230,74 @@ func TestWithoutCreditNothingIsRead(t *testing.T) {
 	}
 }
 
-func TestDeadPeer(t *testing.T) {
-	const deadAfter = 4 * time.Second // on a busy machine the living lane pauses too
-	begin := time.Now()
-	r, peers, _, _ := alone(t, func(c *Config, _ []Lane) { c.DeadAfter = deadAfter })
-	// Traffic on one lane does not replace traffic on the other.
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		for {
-			if _, err := peers[0].Write(wire.AppendPing(nil, wire.Ping, 7)); err != nil {
-				return
-			}
-			time.Sleep(100 * time.Millisecond) // the peer's own pace
-		}
-	}()
-	var dead *DeadPeerError
-	if err := r.wait(t); !errors.As(err, &dead) || dead.Lane != 1 {
-		t.Errorf("got %v, want a DeadPeerError on lane 1", err)
-	}
-	if took := time.Since(begin); took < deadAfter {
-		t.Errorf("dead after %s, want not before %s", took, deadAfter)
-	}
-	peers[1].expectClose(t, wire.Unresponsive)
-	<-done
-}
-
 func TestPingIsAnswered(t *testing.T) {
-	r, peers, _, c := alone(t, nil)
-	for i, p := range peers {
-		p.send(t, wire.AppendPing(nil, wire.Ping, uint64(100+i)))
-		if f := p.next(t, wire.Ping); f.Type != wire.Pong || wire.PingToken(f.Body) != uint64(100+i) {
-			t.Errorf("lane %d: got %s %x, want a pong with token %d", i, f.Type, f.Body, 100+i)
+	bubble(t, func(t *testing.T) {
+		r, peers, _, c := alone(t, nil)
+		for i, p := range peers {
+			p.send(t, wire.AppendPing(nil, wire.Ping, uint64(100+i)))
+			if f := p.next(t, wire.Ping); f.Type != wire.Pong || wire.PingToken(f.Body) != uint64(100+i) {
+				t.Errorf("lane %d: got %s %x, want a pong with token %d", i, f.Type, f.Body, 100+i)
+			}
+			p.send(t, wire.AppendPing(nil, wire.Pong, 1)) // no ping has this token: ignored
 		}
-		p.send(t, wire.AppendPing(nil, wire.Pong, 1)) // no ping has this token: ignored
-	}
-	if rtt := c.Snapshot().RTTNanoseconds; rtt != 0 {
-		t.Errorf("RTT of %d ns from an answer to nothing", rtt)
-	}
-	r.stop(nil)
-	_ = r.wait(t) // canceled
+		synctest.Wait()
+		if rtt := c.Snapshot().RTTNanoseconds; rtt != 0 {
+			t.Errorf("RTT of %d ns from an answer to nothing", rtt)
+		}
+		r.stop(nil)
+		_ = r.wait(t) // canceled
+	})
 }
 
 func TestLostConnection(t *testing.T) {
-	r, peers, _, _ := alone(t, nil)
-	peers[1].send(t, []byte{0, 0, 1}) // a part of a header
-	if err := peers[1].Close(); err != nil {
-		t.Fatal(err)
-	}
-	var lost *LaneError
-	if err := r.wait(t); !errors.As(err, &lost) || lost.Lane != 1 {
-		t.Errorf("got %v, want a LaneError on lane 1", err)
-	}
+	bubble(t, func(t *testing.T) {
+		r, peers, _, _ := alone(t, nil)
+		peers[1].send(t, []byte{0, 0, 1}) // a part of a header
+		if err := peers[1].Close(); err != nil {
+			t.Fatal(err)
+		}
+		var lost *LaneError
+		if err := r.wait(t); !errors.As(err, &lost) || lost.Lane != 1 {
+			t.Errorf("got %v, want a LaneError on lane 1", err)
+		}
+	})
 }
 
 func TestQueueGone(t *testing.T) {
-	r, peers, kernel, _ := alone(t, nil)
-	if err := kernel.Close(); err != nil {
-		t.Fatal(err)
-	}
-	var gone *QueueError
-	if err := r.wait(t); !errors.As(err, &gone) {
-		t.Errorf("got %v, want a QueueError", err)
-	}
-	peers[0].expectClose(t, wire.LocalFault)
+	bubble(t, func(t *testing.T) {
+		r, peers, kernel, _ := alone(t, nil)
+		if err := kernel.Close(); err != nil {
+			t.Fatal(err)
+		}
+		var gone *QueueError
+		if err := r.wait(t); !errors.As(err, &gone) {
+			t.Errorf("got %v, want a QueueError", err)
+		}
+		peers[0].expectClose(t, wire.LocalFault)
+	})
 }
 
 func TestSpoofedIsDropped(t *testing.T) {
 	suite.Attack(t)
-	r, peers, kernel, c := alone(t, func(c *Config, _ []Lane) { c.AllowedSource = netip.MustParseAddr("172.30.0.2") })
-	for i, src := range []byte{3, 2, 4, 2} {
-		peers[0].send(t, wire.Append(nil, wire.Data, packet(100, src, uint32(i))))
-	}
-	peers[0].send(t, wire.Append(nil, wire.Data, packet(1401, 2, 4)))
-	peers[0].send(t, wire.Append(nil, wire.Data, packet(100, 2, 5)))
-	for _, number := range []uint32{1, 3, 5} {
-		if got := get(t, kernel, true); !bytes.Equal(got, packet(100, 2, number)) {
-			t.Errorf("delivered %x, want packet %d", got, number)
+	bubble(t, func(t *testing.T) {
+		r, peers, kernel, c := alone(t, func(c *Config, _ []Lane) { c.AllowedSource = netip.MustParseAddr("172.30.0.2") })
+		for i, src := range []byte{3, 2, 4, 2} {
+			peers[0].send(t, wire.Append(nil, wire.Data, packet(100, src, uint32(i))))
 		}
-	}
-	r.stop(nil)
-	_ = r.wait(t) // canceled
-	if s := c.Snapshot(); s.Dropped("source_address") != 2 || s.Dropped("mtu") != 1 || s.RxPackets != 3 || s.RxBytes != 300 {
-		t.Errorf("counters %+v, want 2 drops by source address, 1 by mtu, 3 packets", s)
-	}
+		peers[0].send(t, wire.Append(nil, wire.Data, packet(1401, 2, 4)))
+		peers[0].send(t, wire.Append(nil, wire.Data, packet(100, 2, 5)))
+		for _, number := range []uint32{1, 3, 5} {
+			if got := get(t, kernel, true); !bytes.Equal(got, packet(100, 2, number)) {
+				t.Errorf("delivered %x, want packet %d", got, number)
+			}
+		}
+		r.stop(nil)
+		_ = r.wait(t) // canceled
+		s := c.Snapshot()
+		if s.Dropped("source_address") != 2 || s.Dropped("mtu") != 1 || s.RxPackets != 3 || s.RxBytes != 300 {
+			t.Errorf("counters %+v, want 2 drops by source address, 1 by mtu, 3 packets", s)
+		}
+	})
 }
 
 func TestSealedSessionRefusesOtherFrames(t *testing.T) {
@@ -338,7 +325,7 @@ func TestSealedSessionRefusesOtherFrames(t *testing.T) {
 		{"sealed within sealed", seal(0, seal(0, ping)), false},
 		{"cut frame inside", longer, false},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		runBubble(t, tt.name, func(t *testing.T) {
 			r, peers, _, _ := alone(t, func(_ *Config, l []Lane) {
 				for i := range l {
 					l[i].Send, l[i].Receive = &Key{1}, &Key{2}
@@ -353,14 +340,16 @@ func TestSealedSessionRefusesOtherFrames(t *testing.T) {
 	}
 }
 
-// TestRestart ends sessions in every way and begins the next one on the same queue.
-func TestRestart(t *testing.T) {
-	before := runtime.NumGoroutine()
-	q, kernel := newTun(t, true)
+// TestRestart ends sessions in every way and begins the next one on the same queue. The bubble fails if a
+// goroutine stays.
+func TestRestart(t *testing.T) { bubble(t, testRestart) }
+
+func testRestart(t *testing.T) {
+	q, kernel := newBubbleTun(t, true)
 	cfg := config()
 	var last api.Counters
 	for i := range 60 {
-		a, b := stream(t)
+		a, b := bubbleStream(t)
 		p := &peer{Conn: b}
 		r := start(t, cfg, []device{q}, []Lane{{Conn: a}})
 		put(t, kernel, true, packet(100, 2, uint32(i)))
@@ -392,29 +381,24 @@ func TestRestart(t *testing.T) {
 		}
 		last = s
 	}
-	netlab.Eventually(t, limit, func() error {
-		if n := runtime.NumGoroutine(); n > before+2 {
-			buf := make([]byte, 1<<16)
-			return fmt.Errorf("%d goroutines, %d before:\n%s", n, before, buf[:runtime.Stack(buf, true)])
-		}
-		return nil
-	})
 }
 
 // TestQueuesAndLanesDiffer has two queues share a lane, and two lanes share a queue.
-func TestQueuesAndLanesDiffer(t *testing.T) {
+func TestQueuesAndLanesDiffer(t *testing.T) { bubble(t, testQueuesAndLanesDiffer) }
+
+func testQueuesAndLanesDiffer(t *testing.T) {
 	for _, tt := range []struct {
 		lanes  int
 		queues [2]int
 	}{{1, [2]int{2, 2}}, {2, [2]int{1, 2}}} {
 		var (
 			queues  [2][]device
-			kernels [2][]*os.File
+			kernels [2][]*bubbleSocket
 			ends    [2][]Lane
 			cfgs    = [2]Config{config(), config()}
 		)
 		for range tt.lanes {
-			a, b := stream(t)
+			a, b := bubbleStream(t)
 			ends[0], ends[1] = append(ends[0], Lane{Conn: a}), append(ends[1], Lane{Conn: b})
 		}
 		for side := range 2 {
@@ -423,7 +407,7 @@ func TestQueuesAndLanesDiffer(t *testing.T) {
 			cfgs[side].Grant = []wire.Window{w, w}[:tt.lanes]
 			cfgs[side].Granted = cfgs[side].Grant
 			for range tt.queues[side] {
-				q, k := newTun(t, true)
+				q, k := newBubbleTun(t, true)
 				queues[side], kernels[side] = append(queues[side], q), append(kernels[side], k)
 			}
 		}
@@ -476,19 +460,5 @@ func TestQueuesAndLanesDiffer(t *testing.T) {
 		for _, r := range runs {
 			_ = r.wait(t) // canceled, or closed by the other side
 		}
-	}
-}
-
-func TestOnlyAnAnswerAllowsARest(t *testing.T) {
-	s := &session{idle: idle.NewLink(idle.ShimRest), lanes: []*lane{{}, {}}}
-	if !s.mayRest() {
-		t.Error("a link without open pings may not rest")
-	}
-	// These bytes may be from before the ping, and the peer may hang since.
-	s.lanes[0].alive.Store(true)
-	s.lanes[1].alive.Store(true)
-	s.lanes[1].rtt.waiting = true
-	if s.mayRest() {
-		t.Error("a link may rest with an open ping")
 	}
 }

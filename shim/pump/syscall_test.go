@@ -3,11 +3,13 @@ package pump
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
 	"os"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -23,6 +25,7 @@ func TestOneReadJoinsMessages(t *testing.T) {
 	conn, err := net.FileConn(ends[0])
 	netlab.Must(t, err)
 	defer conn.Close()
+	netlab.Must(t, errors.Join(conn.SetDeadline(time.Now().Add(limit)), ends[1].SetDeadline(time.Now().Add(limit))))
 	s := newSocket(boundedConn{conn.(*net.UnixConn)}, slotBytes)
 	source := rand.NewChaCha8([32]byte{})
 	random := rand.New(source)
@@ -42,7 +45,7 @@ func TestOneReadJoinsMessages(t *testing.T) {
 			t.Fatalf("%d messages with %d bytes: got %d other bytes, %v", messages, len(want), n, err)
 		}
 	}
-	if _, err := s.read(s.raw, got); !errors.Is(err, io.EOF) {
+	if n, err := s.read(s.raw, got); n != 0 || !errors.Is(err, io.EOF) {
 		t.Errorf("got %v after the last message, want EOF", err)
 	}
 }
@@ -69,6 +72,7 @@ func TestWritesKeepTheTransportsLimit(t *testing.T) {
 	conn, err := net.FileConn(ends[0])
 	netlab.Must(t, err)
 	defer conn.Close()
+	netlab.Must(t, errors.Join(conn.SetDeadline(time.Now().Add(limit)), ends[1].SetDeadline(time.Now().Add(limit))))
 	s := newSocket(limitedConn{conn.(*net.UnixConn)}, 0)
 	want := make([]byte, 1<<20+1)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(want) // it never fails
@@ -90,4 +94,30 @@ func TestWritesKeepTheTransportsLimit(t *testing.T) {
 	if !bytes.Equal(got, want) {
 		t.Error("the peer has read other bytes")
 	}
+}
+
+func TestMessagesOfOneRead(t *testing.T) {
+	for room, want := range map[int]int{9: 9, 10: 10, 19: 10, 20: 20, 170: 170, 180: 170} {
+		ends := socketpair(t, unix.SOCK_SEQPACKET)
+		fd := int(ends[0].Fd())
+		read := (&messageReader{messageBytes: 10}).read
+		n, err := read(fd, make([]byte, room))
+		equal(t, "an empty socket", []any{n, err}, []any{0, unix.EAGAIN})
+		for range 18 {
+			put(t, ends[1], false, payload(10, 1))
+		}
+		n, err = read(fd, make([]byte, room))
+		equal(t, fmt.Sprint("room for ", room), []any{n, err}, []any{want, nil})
+	}
+}
+
+func TestLimitedWriteReportsAFullTransport(t *testing.T) {
+	fd := int(socketpair(t, unix.SOCK_STREAM)[0].Fd())
+	write := writerOf(limitedConn{})
+	n, err := write(fd, make([]byte, 2001))
+	equal(t, "three pieces", []any{n, err}, []any{2001, nil})
+	_, err = write(fd, make([]byte, 16<<20))
+	netlab.Must(t, err)
+	n, err = write(fd, make([]byte, 1))
+	equal(t, "no room", []any{n, err}, []any{0, unix.EAGAIN})
 }

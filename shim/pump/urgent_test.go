@@ -2,8 +2,10 @@ package pump
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"runtime"
+	"syscall"
 	"testing"
 	"time"
 
@@ -19,6 +21,7 @@ func urgentQueue(t *testing.T) (*urgentReader, *fakeTun, *os.File) {
 	q, kernel := newTun(t, false)
 	raw, leave := (&lane{index: 1, s: &session{cfg: config()}}).reader(q.raw)
 	t.Cleanup(leave)
+	netlab.Must(t, q.SetDeadline(time.Now().Add(limit)))
 	u := raw.(*urgentReader)
 	u.looked = time.Now().Add(-busyPeriod)
 	return u, q, kernel
@@ -58,6 +61,12 @@ func TestIdleReaderGivesItsThreadBack(t *testing.T) {
 	netlab.Must(t, err)
 	u, _, kernel := urgentQueue(t)
 	u.setBusy(true)
+	u.setBusy(true)
+	busy, err := unix.SchedGetAttr(0, 0)
+	netlab.Must(t, err)
+	if before.Runtime != 0 { // Linux reports the slice from 6.12 on
+		equal(t, "slice of a busy thread", time.Duration(busy.Runtime), shortSlice)
+	}
 	netlab.Must(t, u.Read(func(uintptr) bool {
 		put(t, kernel, false, packet(64, 2, 0))
 		return !u.busy
@@ -65,4 +74,47 @@ func TestIdleReaderGivesItsThreadBack(t *testing.T) {
 	if after, err := unix.SchedGetAttr(0, 0); err != nil || *after != *before {
 		t.Errorf("the thread has %+v, %v, want %+v", after, err, before)
 	}
+}
+
+func TestSessionIsBusyFrom80MiBASecond(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		q, kernel := newTun(t, false)
+		put(t, kernel, false, packet(64, 2, 0)) // so a busy reader does not wait
+		u := &urgentReader{counters: new(Counters), looked: time.Now(), try: func(uintptr) bool { return false }}
+		defer u.setBusy(false)
+		for _, step := range []struct {
+			after  time.Duration
+			rx, tx uint64
+			want   bool
+		}{
+			{time.Second, 40 << 20, 40<<20 - 1, false},
+			{time.Second, 40 << 20, 40 << 20, true},
+			{100*time.Millisecond - 1, 0, 0, true},
+			{1, 0, 0, false},
+			{100 * time.Millisecond, 0, 8 << 20, true},
+			{time.Minute, 80 << 20, 0, false},
+		} {
+			time.Sleep(step.after)
+			u.counters.rxBytes.Add(step.rx)
+			u.counters.txBytes.Add(step.tx)
+			equal(t, fmt.Sprintf("%+v", step), u.tryOrWait(q.Fd()), step.want)
+		}
+	})
+}
+
+func TestOnlyTheLatencyLaneGetsTwoThreads(t *testing.T) {
+	before := runtime.GOMAXPROCS(0)
+	defer runtime.GOMAXPROCS(before)
+	defer threadsReserved.Store(threadsReserved.Swap(false))
+	isUrgent := func(index uint8, raw syscall.RawConn) bool {
+		reader, _ := (&lane{index: index, s: new(session)}).reader(raw)
+		return reader != raw
+	}
+	equal(t, "without threads", isUrgent(1, bubbleRaw{}), false)
+	ReserveThreads()
+	ReserveThreads()
+	equal(t, "threads", runtime.GOMAXPROCS(0), before+2)
+	equal(t, "latency lane", isUrgent(1, bubbleRaw{}), true)
+	equal(t, "bulk lane", isUrgent(0, bubbleRaw{}), false)
+	equal(t, "without a descriptor", isUrgent(1, nil), false)
 }
