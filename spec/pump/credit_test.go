@@ -3,6 +3,7 @@ package pump
 import (
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"testing"
 )
 
@@ -82,5 +83,43 @@ func TestWindows(t *testing.T) {
 		if w.Messages > MinWindowMessages && underWay > tt.slots {
 			t.Errorf("RingWindow(%d, %d) = %+v: %d messages under way", tt.slots, tt.bytes, w, underWay)
 		}
+	}
+}
+
+func TestReportIsDueAfterAQuarter(t *testing.T) {
+	for name, frames := range map[string][]int{"bytes": {249, 1}, "messages": slices.Repeat([]int{10}, 10)} {
+		r := NewReceiver(1, Window{Bytes: 1000, Messages: 40})
+		total := Credit{Lane: 1}
+		for range 5 {
+			for i, size := range frames {
+				equal(t, name, r.Receive(size), nil)
+				total.Bytes += uint64(size)
+				total.Frames++
+				report, due := r.Due()
+				equal(t, name+": due", due, i == len(frames)-1)
+				equal(t, name+": has the totals", report == total, due)
+			}
+		}
+	}
+}
+
+func TestReportMayComeTwice(t *testing.T) {
+	s := NewSender(LatencyWindow)
+	s.Spend(1000, 2)
+	for range 2 {
+		equal(t, "update", s.Update(Credit{Bytes: 1000, Frames: 2}), nil)
+		room, messages := s.Room()
+		equal(t, "room", Window{uint32(room), uint32(messages)}, LatencyWindow)
+	}
+}
+
+func TestMessagesOfARingWindow(t *testing.T) {
+	for name, tt := range map[string]struct{ slots, bytes, want int }{
+		"multikernel":             {63, 4028, 23},
+		"the bytes fill one slot": {80, MinWindowBytes, 69},
+		"one byte needs another":  {80, MinWindowBytes - 1, 68},
+		"too few slots":           {16, 4028, 4},
+	} {
+		equal(t, name, RingWindow(tt.slots, tt.bytes), Window{MinWindowBytes, uint32(tt.want)})
 	}
 }

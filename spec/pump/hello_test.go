@@ -230,3 +230,62 @@ func FuzzHello(f *testing.F) {
 		}
 	})
 }
+
+func rawHello(least, most byte, body string) []byte {
+	return append([]byte{'M', 'K', 'N', 'P', byte(len(body) >> 8), byte(len(body)), 0, least, 0, most}, body...)
+}
+
+func TestEdgesOfAHello(t *testing.T) {
+	fixed := "\x02\x01\x01" + strings.Repeat("g", 16)
+	shortest := fixed + "\x01a\x011"
+	for _, tt := range []struct {
+		least, most byte
+		body, want  string
+	}{
+		{1, 1, shortest, "<nil>"},
+		{3, 3, shortest, "<nil>"},
+		{3, 4, shortest, "<nil>"},
+		{4, 4, "", `ours is "1 to 3", the peer's is "4"`},
+		{4, 5, strings.Repeat("x", 512), `the peer's is "4 to 5"`},
+		{4, 5, strings.Repeat("x", 513), "at most 512"},
+		{0, 0, shortest, "version range 0 to 0"},
+		{5, 4, shortest, "version range 5 to 4"},
+		{1, 1, fixed + "\x01", "at least 21"},
+		{1, 1, fixed + "\x01a", "ends before a field"},
+		{1, 1, fixed + "\x01a\x01", "ends 0 bytes inside a field of 1"},
+		{1, 1, fixed + "\x03ab", "ends 2 bytes inside a field of 3"},
+		{1, 1, "\x02\x00\x03" + shortest[3:], "unknown flags 0x2"},
+	} {
+		_, _, err := ReadHello(bytes.NewReader(rawHello(tt.least, tt.most, tt.body)))
+		if !strings.Contains(fmt.Sprint(err), tt.want) {
+			t.Errorf("versions %d to %d, body %q: got %v, want %s", tt.least, tt.most, tt.body, err, tt.want)
+		}
+	}
+	equal(t, "largest hello", len(rawHello(4, 4, strings.Repeat("x", 512))), MaxHelloBytes)
+}
+
+func TestNearMatches(t *testing.T) {
+	shim := testHello(t, RoleShim)
+	shim.MinVersion = 2
+	shim.MaxVersion = 3
+	agent := testHello(t, RoleAgent)
+	edges(t, "version", 2, 3, func(n int) bool {
+		only := agent
+		only.MinVersion = uint16(n)
+		only.MaxVersion = uint16(n)
+		return Match(shim, only) == nil
+	})
+	equal(t, "agreed version", Agreed(shim, agent), 2)
+	agent.Endpoint[15] ^= 1
+	for target, want := range map[error]bool{
+		&MismatchError{Field: EndpointGeneration}:              true,
+		&MismatchError{Field: EndpointGeneration, Ours: "x"}:   false,
+		&MismatchError{Field: EndpointGeneration, Theirs: "x"}: false,
+		&MismatchError{Field: Lane}:                            false,
+		ErrMalformedHello:                                      false,
+	} {
+		equal(t, target, errors.Is(Match(shim, agent), target), want)
+	}
+	agent.Endpoint = endpoint.Generation{}
+	equal(t, "an agent that knows no generation", Match(agent, shim), nil)
+}
