@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -54,6 +55,7 @@ func published(t *testing.T, serve func(*net.TCPConn)) (*Relay, func() *net.TCPC
 		c, err := net.Dial("tcp", "127.0.0.1:8080")
 		netlab.Must(t, err)
 		t.Cleanup(func() { c.Close() })
+		netlab.Must(t, c.SetDeadline(time.Now().Add(time.Minute)))
 		return c.(*net.TCPConn)
 	}
 }
