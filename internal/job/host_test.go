@@ -41,7 +41,7 @@ func TestEndTellsOfMemory(t *testing.T) {
 	if _, err := agent.Call(t.Context(), Request{Kind: End, MemoryKills: 2, MemoryBytes: 5 << 30}); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := h.Result(); err != nil || got.MemoryKills != 2 || got.MemoryBytes != 5<<30 {
+	if got, err := awaitResult(t, h); err != nil || got.MemoryKills != 2 || got.MemoryBytes != 5<<30 {
 		t.Errorf("got %+v, %v", got, err)
 	}
 }

@@ -91,6 +91,17 @@ func newHost(t *testing.T, cfg Config) *Host {
 	return h
 }
 
+// awaitResult is Result with a limit, because a job that has lost a byte waits for it forever.
+func awaitResult(t *testing.T, h *Host) (Result, error) {
+	t.Helper()
+	select {
+	case <-h.Done():
+	case <-time.After(time.Minute):
+		t.Fatal("the job does not end")
+	}
+	return h.Result()
+}
+
 func TestNoByteIsLostOrDoubledInBrokenSessions(t *testing.T) {
 	for seed, window := range []int{Window, RingWindow, Window, RingWindow} {
 		input := make([]byte, 8<<20)
@@ -100,7 +111,7 @@ func TestNoByteIsLostOrDoubledInBrokenSessions(t *testing.T) {
 		agent := NewChannel(window)
 		sessions(t, h, agent, uint64(seed))
 		playAgent(t, agent, func(s map[Kind]*Stream) { _, _ = Copy(io.MultiWriter(s[Stdout], s[Stderr]), s[Stdin]) })
-		result, err := h.Result()
+		result, err := awaitResult(t, h)
 		if err != nil || result.Status != 7 || !bytes.Equal(stdout.Bytes(), input) || !bytes.Equal(stderr.Bytes(), input) {
 			t.Errorf("seed %d: %+v, %v; %d and %d of %d bytes", seed, result, err, stdout.Len(), stderr.Len(), len(input))
 		}
@@ -125,7 +136,7 @@ func TestOnlyAClosedPipeMayLoseBytes(t *testing.T) {
 			_, _ = Copy(io.Discard, s[Stdin])
 			_, _ = s[Stdout].Write([]byte("result"))
 		})
-		if _, err := h.Result(); (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
+		if _, err := awaitResult(t, h); (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
@@ -153,7 +164,7 @@ func TestJobDoesNotRunAgainInANewAgent(t *testing.T) {
 	endSession()
 	session.Wait()
 	greet(t, h, NewChannel(Window))
-	if _, err := h.Result(); err == nil || !strings.Contains(err.Error(), "restarted") {
+	if _, err := awaitResult(t, h); err == nil || !strings.Contains(err.Error(), "restarted") {
 		t.Errorf("got %v, want that the agent has restarted", err)
 	}
 }
@@ -237,7 +248,7 @@ func FuzzStreams(f *testing.F) {
 		}
 		awaitRead(h.Channel)
 		h.Close()
-		result, err := h.Result()
+		result, err := awaitResult(t, h)
 		text := result.Cause
 		if err != nil {
 			text += strings.ReplaceAll(err.Error(), "\n", "")

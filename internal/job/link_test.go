@@ -57,7 +57,7 @@ func TestSocketLinkLosesNoByteInBrokenSessions(t *testing.T) {
 		agent := NewChannel(window)
 		sessions(t, behindSocket(t, h), agent, uint64(seed))
 		playAgent(t, agent, func(s map[Kind]*Stream) { _, _ = Copy(s[Stdout], s[Stdin]) })
-		if _, err := h.Result(); err != nil || !bytes.Equal(stdout.Bytes(), input) {
+		if _, err := awaitResult(t, h); err != nil || !bytes.Equal(stdout.Bytes(), input) {
 			t.Errorf("window %d: %v; got %d bytes, want the same %d", window, err, stdout.Len(), len(input))
 		}
 	}

@@ -120,6 +120,7 @@ func (r runner) testPublishAuto(t *testing.T) {
 	browser, err := net.Dial("tcp", "127.0.0.1:5004")
 	netlab.Must(t, err)
 	defer browser.Close()
+	netlab.Must(t, browser.SetDeadline(time.Now().Add(node.Patience)))
 	awaitListener(t, "5004", false)
 	fmt.Fprint(browser, "code")
 	_, err = io.ReadFull(browser, make([]byte, 4))
