@@ -15,6 +15,12 @@ import (
 // mknet/shim/pump. It closes the lanes and leaves the queues open. maxMessageBytes is 0 for
 // a stream.
 func (s *Session) Carry(ctx context.Context, queues []*tun.Queue, maxMessageBytes int, counters *data.Counters) error {
+	c := s.pumpConfig(maxMessageBytes, counters)
+	return data.Run(ctx, c, queues, s.Lanes)
+}
+
+// pumpConfig returns the results of the handshake as this end's pump needs them.
+func (s *Session) pumpConfig(maxMessageBytes int, counters *data.Counters) data.Config {
 	c := data.Config{
 		MTUBytes: s.Config.MTUBytes, DeadAfter: time.Duration(s.Config.Keepalive), MaxMessageBytes: maxMessageBytes, Counters: counters,
 		LocalOffloads: s.Config.Offloads, PeerOffloads: s.Ack.Offloads,
@@ -35,5 +41,5 @@ func (s *Session) Carry(ctx context.Context, queues []*tun.Queue, maxMessageByte
 			c.AllowedSource6 = endpoint.IPv6.Anywhere()
 		}
 	}
-	return data.Run(ctx, c, queues, s.Lanes)
+	return c
 }

@@ -1,20 +1,28 @@
 package session
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
 	"net/netip"
 	"path/filepath"
+	"reflect"
+	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"mknet/spec/endpoint"
 	"mknet/spec/pump"
 )
+
+// patience is for one step of a test. It is longer than a handshake may take.
+const patience = 20 * time.Second
 
 // pipes is a listener for net.Pipe connections, because these work in a synctest bubble.
 type pipes struct {
@@ -73,7 +81,8 @@ type recorder struct {
 }
 
 func newRecorder() *recorder {
-	return &recorder{running: make(chan *Session, 64), ended: make(chan error, 64)}
+	const sessions = 1024 // a test begins one for each byte of the ack, and reads neither channel
+	return &recorder{running: make(chan *Session, sessions), ended: make(chan error, sessions)}
 }
 
 func (r *recorder) Configure(_ context.Context, cfg pump.LinkConfig) (pump.Ack, error) {
@@ -137,6 +146,7 @@ type agent struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	served chan error
+	log    bytes.Buffer // read it only while the server waits
 }
 
 // startAgent serves l until the test ends or stop is called.
@@ -147,8 +157,8 @@ func startAgent(t testing.TB, l net.Listener, edit func(*Server, *recorder)) *ag
 	a := &agent{recorder: r, served: make(chan error, 1), srv: &Server{
 		Credentials: func() (Credentials, error) { return creds, nil },
 		Handler:     r,
-		Log:         slog.New(slog.DiscardHandler),
 	}}
+	a.srv.Log = slog.New(slog.NewTextHandler(&a.log, nil))
 	if edit != nil {
 		edit(a.srv, r)
 	}
@@ -167,7 +177,7 @@ func (a *agent) stop(t testing.TB) {
 		if err != nil {
 			t.Errorf("Serve: %v", err)
 		}
-	case <-time.After(time.Minute):
+	case <-time.After(patience):
 		t.Fatal("Serve does not return after its context ended")
 	}
 }
@@ -194,8 +204,59 @@ func wait[T any](t testing.TB, event string, c <-chan T) T {
 	select {
 	case v := <-c:
 		return v
-	case <-time.After(time.Minute):
-		t.Fatalf("no %s within a minute", event)
+	case <-time.After(patience):
+		t.Fatalf("no %s within %s", event, patience)
 		panic("unreachable")
+	}
+}
+
+// pipeAgent starts an agent in a bubble, and returns a client for it.
+func pipeAgent(t *testing.T, edit func(*Server, *recorder)) (*agent, *Client) {
+	p := newPipes()
+	return startAgent(t, p, edit), testClient(t, p.Dial)
+}
+
+func runBubble(t *testing.T, name string, test func(*testing.T)) {
+	t.Run(name, func(t *testing.T) { synctest.Test(t, test) })
+}
+
+// isOpen reports whether both ends of a pipe stay open. Call it in a bubble.
+func isOpen(pipe net.Conn) bool {
+	synctest.Wait()
+	return pipe.SetDeadline(time.Time{}) == nil
+}
+
+// echo sends a byte, and waits for its return.
+func echo(conn net.Conn) error {
+	if err := write(conn, []byte{1}); err != nil {
+		return err
+	}
+	_, err := conn.Read(make([]byte, 1))
+	return err
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	is(t, err, nil)
+}
+
+func is(t *testing.T, err, want error) {
+	t.Helper()
+	if !errors.Is(err, want) {
+		t.Fatalf("got the error %v, want %v", err, want)
+	}
+}
+
+func says(t *testing.T, message any, want string) {
+	t.Helper()
+	if got := fmt.Sprint(message); !strings.Contains(got, want) {
+		t.Errorf("got %q, want %q in it", got, want)
+	}
+}
+
+func equal[T any](t *testing.T, what string, got, want T) {
+	t.Helper()
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("%s: got %+v, want %+v", what, got, want)
 	}
 }

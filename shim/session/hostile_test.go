@@ -90,7 +90,12 @@ func TestReplayAchievesNothing(t *testing.T) {
 
 // No byte of the handshake can be changed, in either direction.
 func TestChangedByteEndsTheHandshake(t *testing.T) {
-	l, dial := unixListener(t)
+	synctest.Test(t, testChangedByteEndsTheHandshake)
+}
+
+func testChangedByteEndsTheHandshake(t *testing.T) {
+	l := newPipes()
+	dial := l.Dial
 	a := startAgent(t, l, nil)
 	live, sent := record(t, dial)
 	wait(t, "session", a.running)
@@ -104,9 +109,7 @@ func TestChangedByteEndsTheHandshake(t *testing.T) {
 			}
 			return &tap{Conn: conn, flipAt: at}, nil
 		})
-		// A changed length may ask for more bytes than come. Then the deadline ends the
-		// wait.
-		c.Timeout = 200 * time.Millisecond
+		synctest.Wait() // for the end of the last handshake, which has a slot
 		if s, err := c.Open(t.Context(), testOffer()); err == nil {
 			t.Errorf("byte %d of %d changed and the session %+v began", at, len(sent), s.Config)
 		}
@@ -135,20 +138,23 @@ func (f *flipListener) Accept() (net.Conn, error) {
 }
 
 func TestChangedByteOfTheAgentEndsTheHandshake(t *testing.T) {
-	l, dial := unixListener(t)
+	synctest.Test(t, testChangedByteOfTheAgentEndsTheHandshake)
+}
+
+func testChangedByteOfTheAgentEndsTheHandshake(t *testing.T) {
+	l := newPipes()
+	dial := l.Dial
 	f := &flipListener{Listener: l, at: -1}
-	a := startAgent(t, f, func(s *Server, _ *recorder) { s.Timeout = 2 * time.Second })
-	hello, err := pump.Hello{MinVersion: 1, MaxVersion: 1, Role: pump.RoleAgent, Endpoint: testIdentity(t).Endpoint, Sandbox: testIdentity(t).Sandbox}.Append(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	total := len(hello) + 3 + 48 + 3 + 16 // hello, reply, and the header of the answer
+	a := startAgent(t, f, nil)
+	live, _ := record(t, dial)
+	total := len(wait(t, "session", a.running).Lanes[0].Conn.(*tap).sent)
+	must(t, live.Close())
 	for at := range total {
 		f.mu.Lock()
 		f.at = at
 		f.mu.Unlock()
 		c := testClient(t, dial)
-		c.Timeout = 200 * time.Millisecond
+		synctest.Wait() // for the end of the last handshake, which has a slot
 		if s, err := c.Open(t.Context(), testOffer()); err == nil {
 			t.Errorf("byte %d of the agent changed and the session %+v began", at, s.Config)
 		}

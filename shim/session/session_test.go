@@ -240,8 +240,8 @@ func TestSingleUseTokenIsReplaced(t *testing.T) {
 	if got := wait(t, "token", kept); got != next || !s.Rotated || s.Config.NextToken != nil {
 		t.Errorf("kept %x, rotated %t, next left in the session %t", got[:], s.Rotated, s.Config.NextToken != nil)
 	}
-	if theirs := wait(t, "session", a.running); theirs.Config.NextToken != nil {
-		t.Error("the agent's session still holds the token")
+	if theirs := wait(t, "session", a.running); theirs.Config.NextToken != nil || !theirs.Rotated {
+		t.Error("the agent's session still holds the token, or does not know of it")
 	}
 	if _, err := c.Open(t.Context(), testOffer()); !errors.Is(err, ErrAuthentication) {
 		t.Errorf("the used token again: got %v, want ErrAuthentication", err)

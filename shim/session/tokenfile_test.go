@@ -3,6 +3,7 @@ package session
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -94,4 +95,35 @@ func TestLoadTokenRefuses(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestEdgesOfATokenFile(t *testing.T) {
+	suite.Root(t)
+	path := filepath.Join(t.TempDir(), "token")
+	load := func(size int, mode fs.FileMode, owner int) error {
+		must(t, os.WriteFile(path, fmt.Appendf(nil, "%*x", size, testToken[:]), 0o600))
+		must(t, errors.Join(os.Chown(path, owner, 0), os.Chmod(path, mode)))
+		_, err := LoadToken(path)
+		return err
+	}
+	must(t, load(4096, 0o400, 0))
+	says(t, load(4097, 0o400, 0), "has more than 4096 bytes")
+	says(t, load(64, 0o400, 1), "is not owned by root")
+	for _, bit := range []fs.FileMode{
+		1, 2, 4, 0o10, 0o20, 0o40, 0o100, 0o400, fs.ModeSetuid, fs.ModeSetgid, fs.ModeSticky,
+	} {
+		says(t, load(64, 0o400^bit, 0), "must have 0400 or 0600")
+		says(t, load(64, 0o600^bit, 0), "must have 0400 or 0600")
+	}
+}
+
+func TestFailedWritesOfAToken(t *testing.T) {
+	missing := filepath.Join(t.TempDir(), "missing", "token")
+	is(t, CreateTokenFile(missing, testToken), fs.ErrNotExist)
+	is(t, ReplaceTokenFile(missing, testToken), fs.ErrNotExist)
+	says(t, ReplaceTokenFile(t.TempDir(), testToken), "token file")
+	reader, writer, err := os.Pipe()
+	must(t, err)
+	is(t, writeAndSync(writer, testToken), unix.EINVAL) // a pipe has no fsync
+	is(t, writeAndSync(reader, testToken), unix.EBADF)
 }
