@@ -45,6 +45,9 @@ func TestAttachInEachState(t *testing.T) {
 		s := recordedChild(t, c.ep)
 		_, err := s.attach(firstBoot, "nonce1", caller)
 		wantRefusal(t, name, err, c.code, c.words)
+		if t.Failed() { // the next call might wait for a leaked lock
+			return
+		}
 		if c.words == admitted {
 			_, err = s.attach(firstBoot, "nonce2", caller)
 			wantRefusal(t, name+", with another nonce", err, api.StaleGeneration, "BIND again")

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"context"
 	"errors"
 	"os"
 	"os/exec"
@@ -49,12 +50,13 @@ func addChild(t *testing.T, e *Engine, ns *netlab.Namespace, ifName string) subj
 	name := endpoint.Attachment{Network: "n", ContainerID: ns.Name, IfName: ifName}
 	ep, err := e.Create(t.Context(), api.CreateRequest{Attachment: name, NetnsPath: ns.Path()}, nil, remoteCaller)
 	netlab.Must(t, err)
+	s := subject{t, e, ep, ns}
 	t.Cleanup(func() {
 		if left, err := e.store.Get(ep.Generation); err == nil {
-			netlab.Must(t, e.removeLocked(e.ctx, left, remoteCaller, ""))
+			netlab.Must(t, e.removeLocked(s.ctx(), left, remoteCaller, ""))
 		}
 	})
-	return subject{t, e, ep, ns}
+	return s
 }
 
 // onOneEngine gives each test a new child.
@@ -66,10 +68,17 @@ func onOneEngine(t *testing.T, tests map[string]func(*testing.T, subject)) {
 	}
 }
 
+// ctx limits a call, so that a leaked lock fails the test.
+func (s subject) ctx() context.Context {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	s.t.Cleanup(cancel)
+	return ctx
+}
+
 func (s subject) selector() api.Selector { return api.Selector{Generation: s.ep.Generation} }
 
 func (s subject) bind(sandbox endpoint.Sandbox, by endpoint.Process) (api.BindReply, error) {
-	return s.e.Bind(s.t.Context(), api.BindRequest{Selector: s.selector(), Sandbox: sandbox}, nil, by)
+	return s.e.Bind(s.ctx(), api.BindRequest{Selector: s.selector(), Sandbox: sandbox}, nil, by)
 }
 
 func (s subject) nonce(sandbox endpoint.Sandbox) string {
@@ -81,7 +90,7 @@ func (s subject) nonce(sandbox endpoint.Sandbox) string {
 
 func (s subject) attach(sandbox endpoint.Sandbox, nonce string, by endpoint.Process) ([]*os.File, error) {
 	req := api.AttachRequest{Sandbox: sandbox, Nonce: nonce, Queues: 1}
-	_, queues, err := s.e.Attach(s.t.Context(), s.ep.Generation, req, by)
+	_, queues, err := s.e.Attach(s.ctx(), s.ep.Generation, req, by)
 	for _, queue := range queues {
 		s.t.Cleanup(func() { queue.Close() })
 	}
@@ -99,24 +108,24 @@ func (s subject) join(by endpoint.Process) *os.File {
 }
 
 func (s subject) unbind(sandbox endpoint.Sandbox, by endpoint.Process) error {
-	return s.e.Unbind(s.t.Context(), s.ep.Generation, api.UnbindRequest{Sandbox: sandbox}, by)
+	return s.e.Unbind(s.ctx(), s.ep.Generation, api.UnbindRequest{Sandbox: sandbox}, by)
 }
 
 func (s subject) del(sel api.Selector) error {
-	_, err := s.e.Delete(s.t.Context(), api.DeleteRequest{Selector: sel}, nil, remoteCaller)
+	_, err := s.e.Delete(s.ctx(), api.DeleteRequest{Selector: sel}, nil, remoteCaller)
 	return err
 }
 
 func (s subject) record() endpoint.Endpoint {
 	s.t.Helper()
-	ep, err := s.e.Get(s.t.Context(), s.ep.Generation)
+	ep, err := s.e.Get(s.ctx(), s.ep.Generation)
 	netlab.Must(s.t, err)
 	return ep
 }
 
 func (s subject) wantGone(when string, want bool) {
 	s.t.Helper()
-	_, err := s.e.Get(s.t.Context(), s.ep.Generation)
+	_, err := s.e.Get(s.ctx(), s.ep.Generation)
 	if gone := err != nil; gone != want || (gone && !s.e.links.LinkGone(s.ep)) {
 		s.t.Fatalf("%s: record gone %t, link gone %t; want %t", when, gone, s.e.links.LinkGone(s.ep), want)
 	}
