@@ -74,3 +74,19 @@ func TestPauseBeforeADial(t *testing.T) {
 		}
 	}
 }
+
+// The steps are those of section 5 of spec/pump.md. Each pause is random, from half of its step on.
+func TestStepsOfThePauses(t *testing.T) {
+	for leaky, steps := range map[bool][]time.Duration{false: {20, 40, 80, 160, 320, 400, 400}, true: {100, 125}} {
+		b := backoff{leaky: leaky}
+		for range 200 {
+			for _, step := range steps {
+				between(t, "pause", b.delay(), step*time.Millisecond/2, step*time.Millisecond)
+			}
+			b.reset()
+		}
+	}
+	reconfigure := &data.StopError{Reason: pump.Reconfigure}
+	equal(t, "pause after a second", new(backoff).beforeDial(reconfigure, time.Second, 0) > 0, true)
+	equal(t, "pause after a longer session", new(backoff).beforeDial(reconfigure, time.Second+1, 0), 0)
+}

@@ -79,7 +79,11 @@ func TestChildCannotFillTheLog(t *testing.T) {
 	begin := time.Now()
 	s := start(t, d, c, func(cfg *Config) { cfg.Log = slog.New(slog.NewTextHandler(&log, nil)) })
 	for range 12 {
-		<-c.begun
+		select {
+		case <-c.begun:
+		case <-time.After(patience):
+			t.Fatalf("no session begins: %+v", s.Status())
+		}
 	}
 	s.stop(t)
 	// A burst of 10, then one a second. Each session has two lines to write.
@@ -311,25 +315,6 @@ func TestTokenIsReplaced(t *testing.T) {
 	}
 	single = true
 	runOnce()
-}
-
-func TestBackoff(t *testing.T) {
-	var b backoff
-	if d := b.delay(); d > 50*time.Millisecond {
-		t.Errorf("first delay %s, want at most 50ms", d)
-	}
-	for range 20 {
-		if d := b.delay(); d > maxDelay || d < firstDelay/2 {
-			t.Errorf("delay %s, want at most %s", d, maxDelay)
-		}
-	}
-	if d := b.delay(); d < maxDelay/2 {
-		t.Errorf("delay after many attempts %s, want at least %s", d, maxDelay/2)
-	}
-	b.reset()
-	if d := b.delay(); d > 50*time.Millisecond {
-		t.Errorf("delay after reset %s, want at most 50ms", d)
-	}
 }
 
 func TestLeakyDialsBackOff(t *testing.T) {

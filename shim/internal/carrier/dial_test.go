@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"mknet/shim/transport"
+	"mknet/tests/lab/netlab"
 )
 
 // pausedVMM answers all dials when its child goes on, unless it loses those of the pause.
@@ -66,7 +67,9 @@ func TestDialsToAChildThatPausesForADay(t *testing.T) {
 				if !errors.Is(err, &transport.DialError{Kind: transport.TimedOut}) || vmm.open.Load() > 110 {
 					t.Fatalf("%+v: %v, with %d open sockets", c, err, vmm.open.Load())
 				}
-				time.Sleep(maxDelay)
+				// Far from both ends of the pause, nearly all calls do nothing. Leave most of them out.
+				left := time.Until(vmm.goesOn)
+				time.Sleep(max(maxDelay, min(day-left, left.Abs())/1000))
 			}
 			if late := time.Since(vmm.goesOn); late > c.limit || vmm.hangUps.Load() != 0 {
 				t.Errorf("%+v: connected %s late, after %d hang-ups", c, late, vmm.hangUps.Load())
@@ -102,4 +105,33 @@ func TestDialsToAChildThatAlwaysAnswersLate(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestTimesOfDials(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		vmm := &pausedVMM{goesOn: time.Now().Add(time.Hour)}
+		d := &dialer{connect: vmm.connect}
+		defer d.closeOpen()
+		dialAfter := func(pause time.Duration) (took time.Duration) {
+			time.Sleep(pause)
+			began := time.Now()
+			_, _ = d.dial(t.Context()) // the child never answers
+			return time.Since(began)
+		}
+		equal(t, "without a VMM's socket", dialAfter(0), time.Second)
+		equal(t, "open dials", vmm.open.Load(), 0)
+		agent, err := transport.Parse("hvsock:///run/vm.sock:1023")
+		netlab.Must(t, err)
+		d.agent = agent
+		equal(t, "first dial", dialAfter(0), time.Second)
+		equal(t, "100 s after its start", dialAfter(99*time.Second), time.Second)
+		equal(t, "before a tenth of that", dialAfter(9*time.Second-1), 0)
+		equal(t, "after a tenth", dialAfter(1), time.Second)
+		equal(t, "open dials", vmm.open.Load(), 3)
+
+		time.Sleep(time.Hour)
+		equal(t, "timeout after a late answer", d.timeout(), 10*time.Second)
+		d.closeOpen()
+		equal(t, "timeout after a session", d.timeout(), time.Second)
+	})
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"mknet/internal/watch"
 	"mknet/spec/pump"
 	"mknet/tests/lab/netlab"
 )
@@ -57,11 +58,13 @@ func TestChildGetsNewDNSServers(t *testing.T) {
 	}
 	setServer("192.0.2.1")
 	c.serve()
-	s := start(t, d, c, nil)
+	sent := make(chan watch.Notice, 1)
+	s := start(t, d, c, func(cfg *Config) { cfg.Watch = notices(sent) })
 	nextSessionHas("192.0.2.1")
 	client, server := connect(t, c.Namespace, d.pod)
 
 	setServer("192.0.2.2")
+	sent <- watch.Changed
 	nextSessionHas("192.0.2.2")
 	fmt.Fprint(client, "still here")
 	netlab.Must(t, client.Close())

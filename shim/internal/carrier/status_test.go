@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -81,4 +82,56 @@ func TestRebootOnMultikernelTakesThreeTries(t *testing.T) {
 	if !errors.Is(err, ErrRebooted) || dials.Load() != 3 {
 		t.Errorf("ended with %v after %d dials, want ErrRebooted after 3", err, dials.Load())
 	}
+}
+
+func TestOnlyNewCausesAreAnnounced(t *testing.T) {
+	announced := false
+	c := New(Config{Changed: func() { announced = true }})
+	for i, step := range []struct {
+		err   error
+		cause string
+		isNew bool
+	}{
+		{nil, "", true},
+		{&data.PeerClosedError{Reason: pump.Reconfigure}, "", false},
+		{session.ErrTimeout, offline.Unreached, true},
+		{session.ErrClosed, offline.Unreached, false},
+		{&data.PeerClosedError{Reason: pump.Shutdown}, offline.Stopped, true},
+		{session.ErrClosed, offline.Stopped, false},
+		{&session.RefusedError{Text: "mtu 1"}, offline.Link, true},
+		{&session.RefusedError{Text: "mtu 1"}, offline.Link, false},
+		{&session.RefusedError{Text: "mtu 2"}, offline.Link, true},
+		{&data.PeerClosedError{Reason: pump.LocalFault}, offline.Link, true},
+	} {
+		announced = false
+		c.setConnecting(step.err)
+		equal(t, fmt.Sprint("cause of step ", i), c.Status().Offline.Cause, step.cause)
+		equal(t, fmt.Sprint("announcement of step ", i), announced, step.isNew)
+	}
+	for err, cause := range map[error]string{
+		nil: "", ErrRebooted: offline.Rebooted,
+		&pump.MismatchError{Field: pump.SandboxGeneration}: offline.Rebooted,
+		&pump.MismatchError{Field: pump.Sandbox}:           offline.Failed,
+	} {
+		equal(t, fmt.Sprint("end with ", err), offlineAtEnd(err).Cause, cause)
+	}
+}
+
+func TestReasonsThatEndTheShim(t *testing.T) {
+	for reason := range pump.Reason(10) {
+		equal(t, reason.String(), fatal(&data.PeerClosedError{Reason: reason}), reason == 2 || reason == 3 || reason == 8)
+	}
+}
+
+func TestDualStackChildIsOfferedIPv6(t *testing.T) {
+	d := newDaemon(t)
+	d.ep.IPv6.Address = netip.MustParseAddr("fd00:30::2")
+	c := newChild(t)
+	c.serve()
+	s := start(t, d, c, nil)
+	c.ping(t)
+	s.stop(t)
+	c.halt()
+	equal(t, "status", s.Status().Address6, "fd00:30::2/128")
+	equal(t, "offer", fmt.Sprint(c.config.Address6, c.config.Gateway6), "fd00:30::2/128 fe80::1")
 }
