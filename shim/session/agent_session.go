@@ -32,9 +32,11 @@ func (s *Server) deliver(ctx context.Context, l *link, w *latencyWaiting) {
 		s.mu.Lock()
 		late := w.taken
 		w.taken = true
+		if !late {
+			w.lane <- l // under the lock, so that forget finds the lane and closes it
+		}
 		s.mu.Unlock()
 		if !late {
-			w.lane <- l
 			return
 		}
 		err = ErrNoSession
