@@ -6,7 +6,7 @@ records=$(git rev-parse --git-common-dir 2>/dev/null || echo bin)/ci-results
 
 # Each step reads all files except these, so a new file counts unless it is known to be private to some steps.
 pages=$'[.]md$|\tdocs/'
-private=$'_test[.]go$|\t([.]ci|[.]github|tests/bench|tests/real/(alerts|kubernetes|systemd))/'
+private=$'_test[.]go$|\t([.]ci|[.]github|tests/bench|tests/real/(alerts|kubernetes|systemd)|tests/slow/(faults|mutants))/'
 
 # files_but lists files with their hashes. Git's own excluding patterns drop too much if all paths share a prefix.
 files_but() { git ls-files --stage -- "${@:2}" | awk -v pattern="$1" '$0 !~ pattern'; } # PATTERN PATH...

@@ -47,7 +47,7 @@ step lint quick,gate 6 . 'make -j2 build setup bpf-tools && make lint lint-ci' #
 step demo quick 1 '' 'KVM=no make demo' # a result must not depend on the machine's hypervisor
 step fresh-demo quick 3 '' 'make fresh-demo'
 step test quick 4 . 'make test'
-step test-pages quick,gate 3 '. page:*.md page:docs' 'make test-pages'
+step test-pages quick,gate 1 '. page:*.md page:docs' 'make test-pages'
 step test-node quick,gate 10 "$suites tests/ci .ci" 'make test-node'
 step race-core quick 5 "$programs" 'make race-core'
 step readme quick 1 "$callers" 'make readme'

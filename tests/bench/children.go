@@ -59,6 +59,11 @@ func benchChildren(o options) (figures report.Figures, err error) {
 	if err != nil {
 		return nil, err
 	}
+	if o.children <= mostBursts {
+		if err := c.watch("without endpoints", c.programs(0)); err != nil {
+			return nil, err
+		}
+	}
 	if err := c.connect(o.children); err != nil {
 		return nil, err
 	}
