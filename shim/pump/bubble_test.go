@@ -141,6 +141,7 @@ func (r bubbleRaw) Control(f func(uintptr)) error { return mustRaw(r.s.file.Sysc
 func (r bubbleRaw) Read(f func(uintptr) bool) error {
 	return r.s.retry(&r.s.readers, &r.s.peer.writers, f)
 }
+
 func (r bubbleRaw) Write(f func(uintptr) bool) error {
 	return r.s.retry(&r.s.writers, &r.s.peer.readers, f)
 }
