@@ -132,6 +132,10 @@ func setUpHost() error {
 	if err := unix.Mount("/sys/fs/cgroup", stash, "", unix.MS_BIND|unix.MS_REC, ""); err != nil {
 		return fmt.Errorf("keep /sys/fs/cgroup: %w", err)
 	}
+	// Covered mounts would stay in mountinfo. podman fails if it finds one below /sys/kernel, such as tracefs.
+	if err := unix.Unmount("/sys", unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) {
+		return fmt.Errorf("detach the old /sys: %w", err)
+	}
 	if err := unix.Mount("sysfs", "/sys", "sysfs", 0, ""); err != nil {
 		return fmt.Errorf("mount /sys: %w", err)
 	}
