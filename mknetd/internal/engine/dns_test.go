@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"mknet/internal/resolvconf"
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
@@ -126,4 +127,25 @@ func TestDNSFollowerOpensTheNewServerBeforeItClosesTheOld(t *testing.T) {
 		after(dnsEvery, "the retry", old+" "+next, "dhcp", next)
 		after(time.Minute, "no change")
 	})
+}
+
+func TestDNSFollowerPollsOnlyAFileThatItCannotRead(t *testing.T) {
+	st := emptyStore(t)
+	addRecord(t, st, endpoint.Endpoint{})
+	for name, c := range map[string]struct {
+		root fstest.MapFS
+		want time.Duration
+	}{
+		"missing files":          {fstest.MapFS{}, 0},
+		"readable files":         {fstest.MapFS{"etc/resolv.conf": {}, "etc/hosts": {}}, 0},
+		"unreadable resolv.conf": {fstest.MapFS{"etc/resolv.conf": {Mode: os.ModeDir}}, dnsEvery},
+		"unreadable hosts":       {fstest.MapFS{"etc/hosts": {Mode: os.ModeDir}}, dnsEvery},
+	} {
+		d := &dnsFollower{root: c.root, log: quiet, hosts: &hostsFollower{store: st}, store: st}
+		due := wakeup.NewSignal()
+		d.follow(t.Context(), due) // two readings must agree
+		if got := d.follow(t.Context(), due); got != c.want {
+			t.Errorf("%s: the pause is %s, want %s", name, got, c.want)
+		}
+	}
 }

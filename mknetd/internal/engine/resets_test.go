@@ -70,3 +70,22 @@ func TestForwardingRepairPausesAfterAnError(t *testing.T) {
 		check("0", "1", "rules", "queue shared")
 	})
 }
+
+// noPrograms stands for the eBPF programs.
+type noPrograms struct{}
+
+func (noPrograms) EnableIPv6() error { return nil }
+
+func (noPrograms) DescribeHost() error { return nil }
+
+func TestLateStartOfIPv6EndsTheRestOfItsRepair(t *testing.T) {
+	e := kernelEngine(t, func(string, string) {})
+	r := e.newForwardingRepair(endpoint.IPv6)
+	if r.mustPoll() || len(r.due) > 0 {
+		t.Fatal("the repair must rest while IPv6 is off")
+	}
+	netlab.Must(t, e.host.EnsureIPv6(t.Context(), noPrograms{}))
+	if !r.mustPoll() || len(r.due) == 0 {
+		t.Error("the repair still rests although IPv6 is on")
+	}
+}
