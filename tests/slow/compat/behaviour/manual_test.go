@@ -39,10 +39,15 @@ var assumed = map[string]string{
 func manual(t *testing.T, r release) (all []script) {
 	pages, err := filepath.Glob(r.source + "/docs/*.md")
 	netlab.Must(t, err)
+	reference, err := filepath.Glob(r.source + "/docs/reference/*.md")
+	netlab.Must(t, err)
 	left := map[string][]string{} // by reason
 	var total, played int
-	for _, path := range append(pages, r.source+"/README.md") {
+	for _, path := range slices.Concat(pages, reference, []string{r.source + "/README.md"}) {
 		page := filepath.Base(path)
+		if slices.Contains(reference, path) {
+			page = "reference-" + page
+		}
 		s := script{name: "manual-" + page, manual: true, steps: []string{cmp.Or(assumed[page], ":")}}
 		for _, block := range docs.Examples(read(t, path)) {
 			total++
