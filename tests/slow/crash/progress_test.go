@@ -34,9 +34,11 @@ func showProgress(dir string, total int) (stop func()) {
 	return func() { close(done) }
 }
 
-// progress sums up the outcomes that the workers have written so far.
+// progress sums up the outcomes that the workers have written so far. It names a failed visit, because the
+// report comes only at the end of the walk.
 func progress(dir string, total int, elapsed time.Duration) string {
-	var played, failed int
+	var played int
+	var failed []visit
 	files, _ := filepath.Glob(filepath.Join(dir, "*", outcomesFile))
 	for _, file := range files {
 		text, _ := os.ReadFile(file) // playApart reports the error
@@ -47,16 +49,20 @@ func progress(dir string, total int, elapsed time.Duration) string {
 			}
 			played++
 			if !o.clean() {
-				failed++
+				failed = append(failed, o.Visit)
 			}
 		}
 	}
-	line := fmt.Sprintf("crash: %d of %d played, %d failed", played, total, failed)
+	line := fmt.Sprintf("crash: %d of %d played, %d failed", played, total, len(failed))
 	if played == 0 {
 		return line
 	}
 	left := elapsed / time.Duration(played) * time.Duration(total-played)
-	return fmt.Sprintf("%s, about %.0f min left", line, left.Minutes())
+	line += fmt.Sprintf(", about %.0f min left", left.Minutes())
+	if len(failed) > 0 {
+		line += fmt.Sprintf("; MKNET_CRASH_ONLY='%s' repeats a failure", failed[0])
+	}
+	return line
 }
 
 // failIfHung ends the worker with all its stacks, unless stop is called within visitLimit.
@@ -70,6 +76,7 @@ func failIfHung(v visit) (stop func() bool) {
 func TestProgressCountsAllWorkers(t *testing.T) {
 	dir := t.TempDir()
 	outcomes := make([]outcome, 2)
+	outcomes[1].Visit = visit{"life", "serve", "point#2"}
 	outcomes[1].fault(clean, "a link is left")
 	for _, o := range outcomes {
 		worker, err := os.MkdirTemp(dir, "")
@@ -78,7 +85,8 @@ func TestProgressCountsAllWorkers(t *testing.T) {
 		}
 		o.keep(t, filepath.Join(worker, outcomesFile))
 	}
-	const want = "crash: 2 of 8 played, 1 failed, about 3 min left"
+	const want = "crash: 2 of 8 played, 1 failed, about 3 min left; " +
+		"MKNET_CRASH_ONLY='life serve point#2' repeats a failure"
 	if got := progress(dir, 8, time.Minute); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
