@@ -55,8 +55,9 @@ func (f *files) keep(r *row) error {
 		File:   copyback.File{Path: r.Path, Host: f.host, Store: f.store.Path},
 		events: make(chan struct{}, 1),
 	}
-	go f.followFile(r.kept)
-	return f.asUser(r.kept.Start)
+	err := f.asUser(r.kept.Start)
+	go f.followFile(r.kept) // only now, because it compares with what Start has read
+	return err
 }
 
 // followFile copies a file after each change, until this process ends.
