@@ -96,12 +96,29 @@ jobs:
           cache: false
       - run: make vulncheck
 
-  scheduled:
+  # GitHub ends a job after six hours, and these parts can take longer. So each of their steps gets a job.
+  list:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: list
+        run: |
+          . .ci/steps.sh
+          names=$(steps_of gate nightly | jq -cnR '[inputs]')
+          echo "names=$names" >> "$GITHUB_OUTPUT"
+
+  scheduled:
+    needs: list
     strategy:
       fail-fast: false
       matrix:
-        part: [gate, nightly]
+        part: ${{ fromJSON(needs.list.outputs.names) }}
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     env:

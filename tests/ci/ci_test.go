@@ -128,7 +128,7 @@ func TestResumeRunsOnlyTheMissingSteps(t *testing.T) {
 func TestWorkflowRunsEveryPart(t *testing.T) {
 	const script = `. .ci/steps.sh
 workflow=$0/.github/workflows/ci.yml
-for part in ${parts_of[@]//,/ }; do grep -qE "part: \[.*\b$part\b" "$workflow" || echo $part; done
+for part in ${parts_of[@]//,/ }; do grep -qE "(part: \[|steps_of ).*\b$part\b" "$workflow" || echo $part; done
 grep -q 'run: make vulncheck$' "$workflow" || echo vulncheck`
 	if out, status := run(t, script); out != "" || status != 0 {
 		t.Errorf("the workflow lacks %s", out)
