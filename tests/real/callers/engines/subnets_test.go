@@ -3,6 +3,7 @@
 package engines
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -13,11 +14,27 @@ import (
 
 const defaultChildPool = "172.30.0.0/16"
 
+// removeNetworks removes Docker's custom networks one by one, because each script has a time limit.
+func (h *host) removeNetworks(t *testing.T) {
+	t.Helper()
+	for id := range strings.FieldsSeq(h.sh(t, "docker network ls -qf type=custom")) {
+		h.sh(t, "docker network rm "+id)
+	}
+}
+
 // fillDocker makes networks until Docker has no subnet left, and returns the subnets.
 func (h *host) fillDocker(t *testing.T, driver string) []string {
 	t.Helper()
-	h.sh(t, "docker network prune -f")
-	h.fails(t, "for i in $(seq 40); do docker network create -d "+driver+" n$i; done", "fully subnetted")
+	h.removeNetworks(t)
+	var out string
+	var err error
+	for i := 1; i <= 40 && err == nil; i++ {
+		out, err = h.try(fmt.Sprintf("docker network create -d %s n%d", driver, i))
+	}
+	if err == nil {
+		t.Fatal("Docker has subnets for 40 networks")
+	}
+	netlab.Contains(t, out, "fully subnetted")
 	const show = "docker network ls -qf type=custom | xargs docker network inspect -f '{{(index .IPAM.Config 0).Subnet}}'"
 	return strings.Fields(h.sh(t, show+" | sort"))
 }
@@ -34,7 +51,7 @@ func TestDockerSkipsOnlyTheChildPool(t *testing.T) {
 		t.Fatalf("after a purge, Docker's subnets are %v", want)
 	}
 	want = slices.Delete(want, at, at+1)
-	h.sh(t, "docker network prune -f")
+	h.removeNetworks(t)
 	h.Start(t)
 	h.await(t, "ip route", "unreachable 172.30.0.0 ")
 	for _, driver := range []string{"bridge", "mknet"} {
