@@ -111,8 +111,33 @@ func TestLeakedDescriptors(t *testing.T) {
 	ours := descriptor{"13", "net:[7]"}
 	others := descriptor{"14", "net:[77]"}
 	d := descriptors{afterFirstRound: descriptorSet{once: true, first: true}}
-	got := d.leaks(descriptorSet{once: true, first: true, second: true, ours: true, others: true}, []string{"net:[7]"})
+	added := descriptorSet{once: true, first: true, second: true, ours: true, others: true}
+	got := d.leaks(added, added, []string{"net:[7]"})
 	if want := []string{"11 -> socket:[100]", "12 -> socket:[200]", "13 -> net:[7]"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestReopenedFileIsNoLeak(t *testing.T) {
+	open := func(numbers string) descriptorSet {
+		set := descriptorSet{}
+		for number := range strings.FieldsSeq(numbers) {
+			set[descriptor{number, "/proc/7/mounts"}] = true
+		}
+		return set
+	}
+	for _, tt := range []struct {
+		name, atStart, afterFirstRound, now string
+		leaks                               int
+	}{
+		{"one number comes back", "3 4", "5 6", "6 8", 0},
+		{"fewer than at the start", "2 3 4", "5 6", "6 8", 0},
+		{"one more than at the start", "3", "6", "6 8", 2},
+		{"one more in each round", "3 4", "3 4 6", "3 4 6 8", 2},
+	} {
+		d := descriptors{atStart: open(tt.atStart), afterFirstRound: open(tt.afterFirstRound)}
+		if got := d.leaks(open("6 8"), open(tt.now), nil); len(got) != tt.leaks {
+			t.Errorf("%s: got %q, want %d leaks", tt.name, got, tt.leaks)
+		}
 	}
 }

@@ -75,7 +75,7 @@ func (c *checker) checkDescriptors(ctx context.Context) error {
 		if err := c.forgetOthersSockets(ctx, kept); err != nil {
 			return err
 		}
-		if leaks := d.leaks(kept, names); len(leaks) > 0 {
+		if leaks := d.leaks(kept, now, names); len(leaks) > 0 {
 			return fmt.Errorf("mknetd (pid %d) keeps these descriptors:\n%s", d.pid, strings.Join(leaks, "\n"))
 		}
 		return nil
@@ -83,7 +83,8 @@ func (c *checker) checkDescriptors(ctx context.Context) error {
 }
 
 // leaks returns those new descriptors that have one of these names, or are of a kind that each round has added.
-func (d *descriptors) leaks(added descriptorSet, names []string) (leaks []string) {
+// A file that mknetd has only closed and opened again is no leak, although its number is new.
+func (d *descriptors) leaks(added, now descriptorSet, names []string) (leaks []string) {
 	ofFirstRound := map[string]bool{}
 	ofSecondRound := map[string]bool{}
 	for fd := range added {
@@ -95,12 +96,24 @@ func (d *descriptors) leaks(added descriptorSet, names []string) (leaks []string
 	}
 	for fd := range added {
 		named := slices.ContainsFunc(names, func(name string) bool { return strings.Contains(fd.target, name) })
-		if named || (ofFirstRound[fd.kind()] && ofSecondRound[fd.kind()]) {
+		hasGrown := timesOpen(now, fd.target) > timesOpen(d.atStart, fd.target)
+		if named || (hasGrown && ofFirstRound[fd.kind()] && ofSecondRound[fd.kind()]) {
 			leaks = append(leaks, fd.number+" -> "+fd.target)
 		}
 	}
 	slices.Sort(leaks)
 	return leaks
+}
+
+// timesOpen counts the descriptors that have this target.
+func timesOpen(set descriptorSet, target string) int {
+	count := 0
+	for fd := range set {
+		if fd.target == target {
+			count++
+		}
+	}
+	return count
 }
 
 // list returns mknetd's descriptors.
