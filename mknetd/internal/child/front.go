@@ -9,6 +9,7 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 	"golang.org/x/term"
 
@@ -25,7 +26,22 @@ func IsSupervisor() bool { return os.Args[0] == supervisorName }
 // frontPID is the supervisor's parent at its start.
 var frontPID = os.Getppid()
 
-func frontHasEnded() bool { return IsSupervisor() && os.Getppid() != frontPID }
+// frontHasEnded reports whether the user's process is dead or dying. Our SIGTERM comes at the end of its main thread,
+// but it stays our parent until its last thread ends: see forget_original_parent in Linux's kernel/exit.c.
+func frontHasEnded() bool {
+	return IsSupervisor() && (mainThreadExits(frontPID) || os.Getppid() != frontPID)
+}
+
+// mainThreadExits reports whether a process still exists, and its main thread has begun to exit.
+func mainThreadExits(pid int) bool {
+	const exiting = 0x4 // PF_EXITING of include/linux/sched.h
+	proc, err := procfs.NewProc(pid)
+	if err != nil {
+		return false
+	}
+	stat, err := proc.Stat()
+	return err == nil && stat.Flags&exiting != 0
+}
 
 // FollowFront asks again for SIGTERM at the end of the user's process. The kernel forgets that
 // request if the main thread acts as another user, as it does to open ports or a report.
