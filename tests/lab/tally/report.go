@@ -89,8 +89,9 @@ func (r *report) count(name string, tests []*result) (c counts) {
 	return c
 }
 
+// noteFailure notes the subtests before their test, whose long logs would push them out of a shortened output.
 func (r *report) noteFailure(name string, test *result) {
-	for _, part := range test.withSubtests() {
+	for _, part := range slices.Concat(test.subtests, []*result{test}) {
 		if part.failed() {
 			fmt.Fprintf(&r.failures, "\n=== FAIL: %s %s\n%s", name, part.name, strings.Join(part.output, ""))
 		}
