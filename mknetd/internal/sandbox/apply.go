@@ -109,7 +109,7 @@ func (f *files) followHooks(r *row) error {
 // lendCopy mounts a symbolic link to the copy on the user's file. git follows that link, also with its lock and its
 // rename. If a file is written in place, its copy is mounted itself.
 func (f *files) lendCopy(r *row) error {
-	isCovered := r.isApplied && isMountPoint(unix.AT_FDCWD, r.Path)
+	isCovered := r.isApplied && f.showsOtherFile(r.Path)
 	if isCovered && fspath.Exists(r.CopyAt) || !isCovered && !fspath.Exists(r.Path) {
 		return nil
 	}
@@ -138,6 +138,17 @@ func (f *files) lendCopy(r *row) error {
 	}
 	target := strings.TrimPrefix(r.CopyAt, filepath.Dir(r.Path)+"/") // so that a copy of the repository has its own
 	return errors.Join(os.Symlink(target, scratch+"/link"), bindAlone(scratch+"/link", r.Path))
+}
+
+// showsOtherFile reports whether a mount has put another file in place of the host's. Not each mount does: if the user
+// replaces a file during pinWay, that can mount the new file on itself.
+func (f *files) showsOtherFile(path string) bool {
+	shown, err := statOf(path)
+	if err != nil || shown.Attributes&unix.STATX_ATTR_MOUNT_ROOT == 0 {
+		return false
+	}
+	hosts, err := statOf(f.onHost(path))
+	return err != nil || inodeIn(shown) != inodeIn(hosts)
 }
 
 // firstObstacle returns the path if it exists, or a symbolic link on the way to it.

@@ -68,6 +68,15 @@ func (d desk) testUsersGit(t *testing.T) {
 			git config user.name; git config user.email; kept '*mknet/config' | grep name`, "125 user job@ name = job"},
 		{"the job sees a new setting", `begin sh -c '$pause; until [ -L .git/config ]; do sleep 0.02; done; git config user.name'
 			git config user.name new; finish; silent`, "new 0"},
+		// The long links keep the guard in the middle of a round while the user's git replaces the file.
+		{"settings during a round of the guard", `detour=$(printf '/usr/..%.0s' $(seq 500))
+			for n in $(seq 20); do ln -s $detour$PWD/l$((n + 1)) l$n; done; : > l21; mkfifo $sync/set $sync/seen
+			begin sh -c 'ln -sf $PWD/l1 .git/mknet/config; $pause; for n in $(seq 15); do read x < $sync/set
+				timeout 20 sh -c "until [ -L .git/config ]; do sleep 0.02; done"; status=$?
+				echo "# job" >> .git/config; echo $status > $sync/seen; [ $status = 0 ] || exit; done'
+			: > $sync/go; for n in $(seq 15); do sleep 0.15; : > .git/wake$n; git config user.name $n
+				echo > $sync/set; [ $(cat $sync/seen) = 0 ] || break; done
+			finish; grep -c job .git/config l21`, "0 .git/config:0 l21:15"},
 		{"a held lock", `: > .git/config.lock; strict git config user.name job; kept '*mknet/config' | grep name`, "125 name = job"},
 	})
 }
