@@ -31,7 +31,7 @@ var stories = map[string]struct {
 	"a part skips": {func(t *testing.T) { t.Run("a", pass); t.Run("b", needRoot) }, `SKIPPED 1: needs root`, false},
 	"a part fails": {
 		func(t *testing.T) { t.Run("a", func(t *testing.T) { t.Error("the cause") }) },
-		`^✖  p.*TestReport/a\n.*the cause.*0 passed, 1 failed`, false,
+		`^✖  p.*TestReport/a\n.*the cause.*FAIL: p TestReport\n.*0 passed, 1 failed`, false,
 	},
 	"panics": {func(*testing.T) { panic("the cause") }, `^✖  p.*the cause.*0 passed, 1 failed`, false},
 	"exits":  {func(t *testing.T) { t.Log("the cause"); os.Exit(3) }, `^✖  p.*the cause.*0 passed, 1 failed`, false},
