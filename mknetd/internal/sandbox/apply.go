@@ -25,6 +25,7 @@ type row struct {
 
 	lower *os.File     // of an overlay, in the read-only mounts of the host
 	cover fspath.Inode // of a hidden path
+	link  *os.File     // see holdLink
 	kept  *keptFile    // of a file that is copied back
 	made  []string     // the placeholder, after the new directories above it
 	lock  *os.File     // of the placeholder
@@ -59,6 +60,7 @@ func (f *files) apply(r *row) (err error) {
 			r.warning = fspath.MoveAside(path, r.Danger)
 		}
 	case plan.Warn:
+		r.holdLink()
 		if r.Kind == plan.Hidden && isSecret(r.Row) && f.hasChanged(r) {
 			r.warning = fmt.Sprintf("%q was written while the command ran, and was not hidden from it", r.Path)
 		}
@@ -129,6 +131,13 @@ func (f *files) lendCopy(r *row) error {
 	if isCovered {
 		return err
 	}
+	if err := mountCopy(r); err != nil { // the command can remove its copy, and keep Lend from making a new one
+		return errors.Join(err, protect(r.Path))
+	}
+	return nil
+}
+
+func mountCopy(r *row) error {
 	if r.InPlace {
 		return bindAlone(r.CopyAt, r.Path)
 	}
@@ -166,6 +175,10 @@ func firstObstacle(path string) (_ string, found bool) {
 
 // versionsOf describes the host's file of a row, and the tree below a guard.
 func (f *files) versionsOf(r *row) map[string]fspath.Version {
+	if r.IsLink {
+		s, _ := statOf(f.onHost(r.Path)) // zero if the link is gone
+		return map[string]fspath.Version{f.onHost(r.Path): {Inode: inodeIn(s)}}
+	}
 	if r.Kind == plan.Hidden || r.Kind == plan.Layered {
 		return map[string]fspath.Version{f.onHost(r.Path): fspath.VersionOf(f.onHost(r.Path))}
 	}

@@ -82,7 +82,7 @@ func (f *files) describeFiles() {
 	}
 	for _, r := range facts.Wanted {
 		file := facts.Files[r.Path]
-		if r.Kind == plan.Hidden && file.Type != plan.Missing {
+		if r.Kind == plan.Hidden && !r.IsLink && file.Type != plan.Missing {
 			file.Git = f.git.Tracking(r.Path, file.Type == plan.Directory)
 		}
 		if r.Placeholder != plan.Missing {

@@ -52,7 +52,8 @@ func (f *files) finishGuards() (warnings []string) {
 			_ = f.apply(r) // only its warning still counts
 		}
 		isWatched := r.Kind != plan.Hidden && (r.By == plan.Guard || r.By == plan.Warn)
-		if isWatched && f.hasChanged(r) {
+		_, hasNewTarget := f.newTarget(r)
+		if hasNewTarget || isWatched && f.hasChanged(r) {
 			r.warning = plan.HasChanged(r.Via)
 		}
 		if r.By == plan.Overlay && len(fspath.Entries(r.Path)) > len(fspath.Entries(f.onHost(r.Path))) {

@@ -105,6 +105,10 @@ func (f *files) watchAndApply() *watches {
 		if r.By == plan.Overlay {
 			w.add(f.onHost(r.Path), entryEvents)
 		}
+		if target, isNew := f.newTarget(r); isNew {
+			w.addWay(target)
+			r.guardTarget(target)
+		}
 		_ = f.apply(r) // the file has changed, so the user gets a warning
 	}
 	for _, r := range f.mounts {

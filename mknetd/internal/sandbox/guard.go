@@ -59,8 +59,8 @@ func (f *files) pin(path string) error {
 	if err := bindAlone(path, second); err != nil {
 		return err
 	}
-	f.pinned[inodeIn(s)] = second
-	return bindAlone(filepath.Dir(second), second) // any mount on top makes the directory a mount point
+	f.pinned[fspath.VersionOf(second).Inode] = second // the user may have replaced the directory of s
+	return bindAlone(filepath.Dir(second), second)    // any mount on top makes the directory a mount point
 }
 
 func (f *files) unpin(dir string) {

@@ -15,7 +15,10 @@ import (
 // isSecret reports whether a hidden path has something to hide now.
 func isSecret(r plan.Row) bool {
 	info, err := os.Lstat(r.Path)
-	return err == nil && (!r.OnlyFile || !info.IsDir())
+	if err != nil || r.IsLink && info.Mode().Type() == os.ModeSymlink {
+		return false
+	}
+	return !r.OnlyFile || !info.IsDir()
 }
 
 // hide mounts an empty file or directory on a path, unless it has one.

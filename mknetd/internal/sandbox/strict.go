@@ -90,7 +90,7 @@ func (s *Strict) Hide(path string) error {
 	case isOfSystem(target):
 		return fmt.Errorf("%q: the command needs it", path)
 	}
-	s.Hidden = append(s.Hidden, plan.Row{Path: target, Kind: plan.Hidden, By: plan.Cover})
+	s.Hidden = append(s.Hidden, withLinks(plan.Row{Path: target, Kind: plan.Hidden, By: plan.Cover}, path)...)
 	return nil
 }
 
@@ -104,13 +104,14 @@ func (s *Strict) HideSecrets(env workload.Environment) error {
 		}
 	}
 	for _, r := range secrets.Rows(env, s.WorkingDir) {
-		resolution, err := fspath.Resolve(r.Path)
+		name := r.Path
+		resolution, err := fspath.Resolve(name)
 		if errors.Is(err, unix.EACCES) {
 			return err
 		}
 		r.Path = resolution.End
 		if err == nil && !isOfSystem(r.Path) && !slices.Contains(s.Named, r.Path) {
-			s.Hidden = append(s.Hidden, r)
+			s.Hidden = append(s.Hidden, withLinks(r, name)...)
 		}
 	}
 	return nil

@@ -39,6 +39,7 @@ func TestRunOnADesktop(t *testing.T) {
 	t.Run("strict user's git", d.testUsersGit)
 	t.Run("strict hidden data", d.testHiddenIsNoData)
 	t.Run("strict late secrets", d.testLateSecrets)
+	t.Run("strict replaced links", d.testReplacedLinks)
 	t.Run("strict tools with hooks", d.testToolsWithHooks)
 	t.Run("strict advice", d.testAdvice)
 	t.Run("strict idle", d.testIdleSandbox)

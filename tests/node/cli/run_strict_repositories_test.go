@@ -77,6 +77,10 @@ func (d desk) testUsersGit(t *testing.T) {
 			: > $sync/go; for n in $(seq 15); do sleep 0.15; : > .git/wake$n; git config user.name $n
 				echo > $sync/set; [ $(cat $sync/seen) = 0 ] || break; done
 			finish; grep -c job .git/config l21`, "0 .git/config:0 l21:15"},
+		{"a pointer whose copy is blocked", `git worktree add -q ~/tree; cd ~/tree
+			begin sh -c 'for copy in /run/mknetd-run/git/*-.git; do : > $copy.lock; rm $copy; done; $pause
+				while [ -w .git ]; do sleep 0.02; done; echo job >> .git'
+			sed -i '' .git; finish; grep -cx job .git || true`, "2 0"},
 		{"a held lock", `: > .git/config.lock; strict git config user.name job; kept '*mknet/config' | grep name`, "125 name = job"},
 	})
 }

@@ -27,15 +27,18 @@ type Step struct {
 const maxLinks = 40
 
 // Resolve follows a path as the kernel would, and records each step.
-func Resolve(path string) (Resolution, error) {
-	resolution, err := walk(path)
+func Resolve(path string) (Resolution, error) { return ResolveIn("", path) }
+
+// ResolveIn is like Resolve for a process with another root directory. The paths of the result lack root.
+func ResolveIn(root, path string) (Resolution, error) {
+	resolution, err := walk(root, path)
 	if err != nil {
 		return resolution, &os.PathError{Op: "open", Path: path, Err: err}
 	}
 	return resolution, nil
 }
 
-func walk(path string) (Resolution, error) {
+func walk(root, path string) (Resolution, error) {
 	resolution := Resolution{End: "/"}
 	if !filepath.IsAbs(path) {
 		dir, err := unix.Getwd()
@@ -53,7 +56,7 @@ func walk(path string) (Resolution, error) {
 			continue
 		}
 		var s unix.Stat_t
-		err := unix.Lstat(resolution.End, &s)
+		err := unix.Lstat(root+resolution.End, &s)
 		if errors.Is(err, unix.ENOENT) && !strings.Contains("/"+rest+"/", "/../") {
 			resolution.End = filepath.Join(resolution.End, rest)
 			break
@@ -74,7 +77,7 @@ func walk(path string) (Resolution, error) {
 		if links > maxLinks {
 			return resolution, unix.ELOOP
 		}
-		target, err := os.Readlink(step.Path)
+		target, err := os.Readlink(root + step.Path)
 		if err != nil {
 			return resolution, errors.Unwrap(err)
 		}

@@ -18,6 +18,8 @@ func (p *planner) addHidden() error {
 			continue
 		}
 		switch {
+		case row.IsLink && (area.Kind == Writable || area.By == Overlay): // the command may put its own file there
+			row.By = Warn
 		case file.Type == Missing && area.By == CopyBack: // it has a whiteout
 			continue
 		case file.Type == Missing && area.By == Overlay:

@@ -56,6 +56,7 @@ type Row struct {
 
 	Preset   bool // for Hidden: the user has not named this path
 	OnlyFile bool // for Hidden: a directory with this name is no secret
+	IsLink   bool // for Hidden: Path is a symbolic link to a hidden path, and is a secret once a file replaces it
 }
 
 // Plan has the rows in the order in which they are applied.
