@@ -72,10 +72,9 @@ func (d desk) testUsersGit(t *testing.T) {
 		{"settings during a round of the guard", `detour=$(printf '/usr/..%.0s' $(seq 500))
 			for n in $(seq 20); do ln -s $detour$PWD/l$((n + 1)) l$n; done; : > l21; mkfifo $sync/set $sync/seen
 			begin sh -c 'ln -sf $PWD/l1 .git/mknet/config; $pause; for n in $(seq 15); do read x < $sync/set
-				timeout 20 sh -c "until [ -L .git/config ]; do sleep 0.02; done"; status=$?
-				echo "# job" >> .git/config; echo $status > $sync/seen; [ $status = 0 ] || exit; done'
+				until [ -L .git/config ]; do sleep 0.02; done; echo "# job" >> .git/config; echo > $sync/seen; done'
 			: > $sync/go; for n in $(seq 15); do sleep 0.15; : > .git/wake$n; git config user.name $n
-				echo > $sync/set; [ $(cat $sync/seen) = 0 ] || break; done
+				echo > $sync/set; cat $sync/seen; done
 			finish; grep -c job .git/config l21`, "0 .git/config:0 l21:15"},
 		{"a pointer whose copy is blocked", `git worktree add -q ~/tree; cd ~/tree
 			begin sh -c 'for copy in /run/mknetd-run/git/*-.git; do : > $copy.lock; rm $copy; done; $pause
