@@ -18,7 +18,7 @@ func (f *files) newTarget(r *row) (target string, isNew bool) {
 		return "", false
 	}
 	passesPath := slices.ContainsFunc(resolution.Steps, func(step fspath.Step) bool { return step.Path == r.Path })
-	if passesPath && r.By != plan.Guard { // the row itself deals with what is there now
+	if passesPath && r.By != plan.Guard { // apply handles the file at r.Path
 		return "", false
 	}
 	strict := f.command.Strict

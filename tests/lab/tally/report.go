@@ -89,7 +89,7 @@ func (r *report) count(name string, tests []*result) (c counts) {
 	return c
 }
 
-// noteFailure notes the subtests before their test, whose long logs would push them out of a shortened output.
+// noteFailure notes the failed subtests first. The test has long logs, and CI may cut the output short.
 func (r *report) noteFailure(name string, test *result) {
 	for _, part := range slices.Concat(test.subtests, []*result{test}) {
 		if part.failed() {
