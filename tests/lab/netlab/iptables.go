@@ -31,11 +31,11 @@ func ChangeTable(t *testing.T, table string, commands ...string) {
 	})
 }
 
-// UseLegacy makes iptables the legacy version until the test ends.
+// UseLegacy makes iptables and ip6tables the legacy version until the test ends.
 func UseLegacy(t *testing.T) {
 	suite.Root(t)
 	tools := t.TempDir()
-	for _, name := range []string{"iptables", "iptables-restore", "iptables-save"} {
+	for _, name := range strings.Fields("iptables iptables-restore iptables-save ip6tables ip6tables-restore ip6tables-save") {
 		if err := os.Symlink("/usr/sbin/xtables-legacy-multi", tools+"/"+name); err != nil {
 			t.Fatal(err)
 		}
