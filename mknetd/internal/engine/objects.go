@@ -53,6 +53,7 @@ func (e *Engine) objects(ep endpoint.Endpoint, ns *netns.Namespace) []kernel.Obj
 			Kind:   kindRules,
 			Name:   ep.Generation.Chain(),
 			Where:  endpoint.InHost,
+			Create: func(ctx context.Context) error { return e.addRules(ctx, ep) },
 			Ensure: func(ctx context.Context) error { return e.firewall.Add(ctx, ep) },
 			Remove: func(ctx context.Context) error { return e.firewall.Remove(ctx, ep.Generation) },
 			Check: func(ctx context.Context) ([]endpoint.Fault, error) {

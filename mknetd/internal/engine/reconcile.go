@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"time"
 
 	"mknet/internal/uptime"
 	"mknet/mknetd/internal/kernel/conntrack"
+	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/endpoint"
 )
@@ -152,7 +154,7 @@ func (e *Engine) repairObjectsLocked(ctx context.Context, ep endpoint.Endpoint, 
 	if err == nil && wrongRules { // meanwhile, forbidden connections may have begun
 		err = conntrack.FlushUntranslated(ctx, ep.Addresses()...)
 	}
-	if err != nil && wrongRules {
+	if wrongRules && (err != nil || slices.ContainsFunc(left, firewall.IsFault)) { // else the next pass would skip them
 		e.wrongRules.Store(ep.Generation, true)
 	}
 	if ctx.Err() != nil { // mknetd is stopping

@@ -2,11 +2,13 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
 	"time"
 
+	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/metrics"
 	"mknet/spec/crash"
@@ -57,12 +59,9 @@ func (e *Engine) reconcileShared(ctx context.Context) (err error) {
 	gaps := e.host.CloseGaps(ctx, all, dataPath) // before health says that nothing is pending
 	e.queue.markChecked(sharedObjects)
 	if unread != nil { // only now, because the next try queues no endpoint for the start
-		return fmt.Errorf("read the endpoints' rules: %w", unread)
+		unread = fmt.Errorf("audit the endpoints' rules: %w", unread)
 	}
-	if gaps != nil {
-		return gaps
-	}
-	if err := e.policy.Retry(); err != nil {
+	if err := errors.Join(unread, gaps, e.policy.Retry()); err != nil {
 		return err
 	}
 	reconciled.Here()
@@ -84,7 +83,8 @@ func (e *Engine) isStarting() bool {
 func (e *Engine) queueEndpoints(
 	ctx context.Context, all []endpoint.Endpoint, uplink links.Uplink, starting bool,
 ) error {
-	wrong, err := e.firewall.Check(ctx, all...)
+	wrong, removed, err := e.firewall.Audit(ctx, all, e.store.Has)
+	noteRepair("children's firewall chains", removed, err, e.counts, e.log)
 	for _, ep := range all {
 		if starting {
 			e.queue.markUnchecked(ep.Generation)
@@ -111,13 +111,32 @@ func repairSharedRules(
 	ctx context.Context, rules sharedRules, all []endpoint.Endpoint, counts *metrics.Counts, log *slog.Logger,
 ) error {
 	faults, err := rules.EnsureRules(ctx, all)
-	if len(faults) > 0 {
-		counts.Found(metrics.ByAudit, faults)
-		counts.Repaired(faults[0].Kind, err)
-		log.Warn("repaired",
-			"object", "shared firewall rules", "was", faults[0].String(), "faults", len(faults), "err", err)
-	}
+	noteRepair("shared firewall rules", faults, err, counts, log)
 	return err
+}
+
+// noteRepair counts and logs the repair of an object that belongs to no single endpoint, if it had faults.
+func noteRepair(object string, faults []endpoint.Fault, err error, counts *metrics.Counts, log *slog.Logger) {
+	if len(faults) == 0 {
+		return
+	}
+	counts.Found(metrics.ByAudit, faults)
+	counts.Repaired(faults[0].Kind, err)
+	log.Warn("repaired", "object", object, "was", faults[0].String(), "faults", len(faults), "err", err)
+}
+
+// addRules writes the firewall rules of a new child. They need the shared chains, which another program may have
+// removed since the last audit.
+func (e *Engine) addRules(ctx context.Context, ep endpoint.Endpoint) error {
+	err := e.firewall.Add(ctx, ep)
+	if !firewall.Refused(err) {
+		return err
+	}
+	defer e.queue.AddShared() // for the other endpoints
+	if repairSharedRules(ctx, e.host, e.store.List(), e.counts, e.log) != nil {
+		return err
+	}
+	return e.firewall.Add(ctx, ep)
 }
 
 // Reach gives the firewall the pod ranges of the other nodes in the cluster.

@@ -189,6 +189,13 @@ func (s *Store) Damaged() map[endpoint.Generation]error {
 	return maps.Clone(s.damaged)
 }
 
+// Has reports whether a generation has a record, readable or not.
+func (s *Store) Has(gen endpoint.Generation) bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.records[gen] != nil || s.damaged[gen] != nil
+}
+
 // Forget removes an unreadable file.
 func (s *Store) Forget(gen endpoint.Generation) error {
 	if err := s.files.Remove(gen.String() + suffix); err != nil {

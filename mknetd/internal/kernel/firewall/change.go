@@ -3,7 +3,6 @@ package firewall
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"strings"
 
@@ -115,7 +114,7 @@ func (f *Firewall) applyLocked(ctx context.Context, changes ...change) error {
 // writeChanges writes the lines and the changes with one call.
 func (f *Firewall) writeChanges(ctx context.Context, lines script, changes []change) (err error) {
 	defer func() { f.noteResult(ctx, err) }()
-	s, err := f.load(ctx)
+	s, err := f.load(ctx, lines)
 	if err != nil {
 		return err
 	}
@@ -126,10 +125,7 @@ func (f *Firewall) writeChanges(ctx context.Context, lines script, changes []cha
 			s.add(lines, c.Endpoint)
 		}
 	}
-	if err = f.write(ctx, lines); err != nil {
-		f.trees = nil // one table may have changed, but not the other
-	}
-	return err
+	return f.commit(ctx, lines)
 }
 
 // closeResolvers closes the DNS servers that only the removed endpoints used. After an error,
@@ -158,10 +154,6 @@ func (f *Firewall) owners(ctx context.Context) ([]endpoint.Generation, error) {
 		return nil, err
 	}
 	defer f.unlock()
-	f.trees = nil
-	s, err := f.load(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return slices.Collect(maps.Keys(s.rules)), nil
+	v, err := f.readByName(ctx, isInTrees)
+	return v.owners(), err
 }

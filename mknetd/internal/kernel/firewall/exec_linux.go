@@ -113,6 +113,14 @@ func (c script) add(table string, lines ...string) {
 	}
 }
 
+// rewrite adds the lines that leave a chain with only these rules. They make a missing chain.
+func (c script) rewrite(at place, rules []string) {
+	c.add(at.table, ":"+at.chain+" - [0:0]")
+	for _, r := range rules {
+		c.add(at.table, "-A "+at.chain+" "+r)
+	}
+}
+
 // tables has filter last: it accepts packets, so masquerading must work first.
 var tables = []string{"raw", "mangle", "security", "nat", "filter"}
 
@@ -159,6 +167,9 @@ type exitError struct {
 func (e *exitError) Error() string {
 	return fmt.Sprintf("%s: exit status %d: %s", e.command, e.status, e.stderr)
 }
+
+// Refused reports whether a change has failed because the rules in the kernel do not fit it.
+func Refused(err error) bool { return refused(err) }
 
 // refused returns true if iptables has read the rules and refused them.
 func refused(err error) bool {

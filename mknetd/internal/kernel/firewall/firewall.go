@@ -2,7 +2,7 @@
 // use the device group of a link, and a few rules for each child (endpoint.go). Pods
 // need no own rules. ARCHITECTURE.md explains the rules.
 //
-// The package never lets iptables print a whole table, because it cannot print some rules
+// The package never lets iptables-nft print a whole table, because it cannot print some rules
 // of other programs.
 package firewall
 
@@ -84,6 +84,7 @@ type Firewall struct {
 	unclosed  bool            // the rules may still have an address that left resolvers
 	dnsUsers  map[netip.Addr]map[endpoint.Generation]bool
 	trees     *trees // nil: read them again
+	hasHops   bool   // a root of the trees had a hop at the last comparison
 	sound     soundRules
 	// printed says how iptables prints a shared rule, if it differs from ours.
 	printed map[string]string
@@ -303,7 +304,11 @@ func (f *Firewall) learnForm(ctx context.Context, chains []chain) error {
 	for _, c := range want.chains {
 		rules := slices.DeleteFunc(have[c.chain], leadsToEndpoints)
 		for i, r := range c.rules {
-			if len(rules) == len(c.rules) && rules[i] != r {
+			if len(rules) != len(c.rules) || rules[i] == f.printed[r] || slices.Contains(c.rules, rules[i]) {
+				continue
+			}
+			// Another program may have replaced the rule since we wrote it.
+			if _, err := f.run(ctx, script{c.table: {"-C " + c.chain + " " + r}}); err == nil {
 				f.printed[r] = rules[i]
 			}
 		}
@@ -333,6 +338,7 @@ func (f *Firewall) compareShared(ctx context.Context) ([]endpoint.Fault, []step,
 	if err != nil {
 		return nil, nil, err
 	}
+	f.hasHops = slices.ContainsFunc(slices.Concat(have[filterRoot], have[natRoot]), leadsToEndpoints)
 	f.snat = cmp.Or(f.snat, snatAddress(have[randomChain]), f.up.Address)
 	var faults []endpoint.Fault
 	lines := script{}
@@ -387,8 +393,12 @@ func (f *Firewall) differences(c chain, have []string) []string {
 	for _, i := range slices.Backward(at[first : len(at)-last]) {
 		lines = append(lines, fmt.Sprintf("-D %s %d", c.chain, i+1))
 	}
+	before := 0 // rules before the new ones, among which another program may have put a hop
+	if first > 0 {
+		before = at[first-1] + 1
+	}
 	for i, r := range c.rules[first : len(c.rules)-last] {
-		lines = append(lines, fmt.Sprintf("-I %s %d %s", c.chain, first+i+1, r))
+		lines = append(lines, fmt.Sprintf("-I %s %d %s", c.chain, before+i+1, r))
 	}
 	return lines
 }

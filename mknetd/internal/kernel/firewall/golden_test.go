@@ -61,7 +61,7 @@ func allRules(f *Firewall, children []endpoint.Endpoint) script {
 	for _, b := range want.builtins {
 		out.add(b.table, each(b.jumps, "-A "+b.chain+" %s")...)
 	}
-	empty := &trees{f.dialect, map[endpoint.Generation][]placed{}, map[string]int{}, map[string]placed{}}
+	empty := f.treesOf(nil)
 	for _, ep := range children {
 		empty.add(out, ep)
 	}

@@ -129,7 +129,7 @@ func (b builtin) removeJumps(have []entry) step {
 }
 
 // placeJumps puts our jumps into a chain, and returns a fault for each missing one. A
-// jump that only has to make way for a new foreign rule, or lacks its comment, is no fault.
+// jump that only has to make way for a new foreign rule, is doubled, or lacks its comment, is no fault.
 func (b builtin) placeJumps(d dialect, have []entry) (s step, faults []endpoint.Fault) {
 	rest := slices.Clone(have) // two jumps can have the same target
 	for _, jump := range b.jumps {
@@ -147,10 +147,11 @@ func (b builtin) placeJumps(d dialect, have []entry) (s step, faults []endpoint.
 	}
 	before := have[:at]
 	if faults == nil && !slices.ContainsFunc(before, b.owns) {
-		if !slices.ContainsFunc(have, entry.lacksComment) {
+		doubled := slices.ContainsFunc(rest, b.owns)
+		if !doubled && !slices.ContainsFunc(have, entry.lacksComment) {
 			return s, nil
 		}
-		at = slices.IndexFunc(have, b.owns) // only the comment is new, so the jumps keep their place
+		at = slices.IndexFunc(have, b.owns) // the jumps keep their place
 	}
 	s = b.removeJumps(have)
 	for _, e := range before {

@@ -64,15 +64,19 @@ func (f *Firewall) removeAll(ctx context.Context) (found bool, err error) {
 		}
 	}
 	lines := script{}
-	reached, err := f.walk(ctx, true, nil)
+	ofChildren, err := f.readByName(ctx, isOfChildren)
 	if err != nil {
 		return false, err
 	}
+	known := want.places()
+	for name := range ofChildren {
+		known = append(known, placeOf(name))
+	}
 	for _, table := range []string{"raw", f.guard, "nat", "filter"} {
 		chains, err := f.lib.ListChains(table)
-		if err != nil { // a native nft rule of another program: use the chains that our jumps lead to
+		if err != nil { // a native nft rule of another program: use the chains of this release
 			chains = nil
-			for _, p := range append(want.places(), reached.places()...) {
+			for _, p := range known {
 				if p.table == table && !slices.Contains(chains, p.chain) {
 					chains = append(chains, p.chain)
 				}

@@ -49,6 +49,23 @@ func LacksChain(f endpoint.Family, table, chain string) bool {
 	return errors.Is(nlio.Netfilter.Each(req, func(nlio.Attrs) {}), unix.ENOENT)
 }
 
+// ChainNames lists the wanted chains of a family.
+func ChainNames(f endpoint.Family, wanted func(table, chain string) bool) ([]string, error) {
+	names, err := nldump.Retry(func() (names []string, err error) {
+		err = nlio.Netfilter.Each(request(f, unix.NFT_MSG_GETCHAIN, unix.NLM_F_DUMP), func(chain nlio.Attrs) {
+			name := chain.Get(unix.NFTA_CHAIN_NAME).Text()
+			if wanted(chain.Get(unix.NFTA_CHAIN_TABLE).Text(), name) {
+				names = append(names, name)
+			}
+		})
+		return names, err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list the chains: %w", err)
+	}
+	return names, nil
+}
+
 // verdicts has NF_DROP, NF_ACCEPT and NFT_RETURN.
 var verdicts = map[int32]string{0: "DROP", 1: "ACCEPT", unix.NFT_RETURN: "RETURN"}
 

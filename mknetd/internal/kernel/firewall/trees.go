@@ -1,0 +1,176 @@
+package firewall
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"mknet/internal/lazyre"
+	"mknet/mknetd/internal/kernel/nft"
+	"mknet/spec/endpoint"
+)
+
+// trees are the rules in both trees, as they were read or written last. They save ADD and DEL a reading.
+//
+// Three things correct them if the kernel differs: iptables refuses a change, Check finds a fault, or Audit reads
+// all chains.
+type trees struct {
+	dialect
+	rules map[endpoint.Generation][]placed
+	size  map[string]int      // number of rules in each chain that exists
+	hops  map[string][]placed // the rules that lead to each chain
+}
+
+// treesOf indexes the chains of both trees.
+func (d dialect) treesOf(v view) *trees {
+	s := &trees{d, map[endpoint.Generation][]placed{}, map[string]int{}, map[string][]placed{}}
+	for name, rules := range v {
+		if isEndpointChain(name) {
+			continue
+		}
+		s.size[name] = len(rules)
+		for _, r := range rules {
+			p := placed{placeOf(name), r}
+			if g, ok := markOf(r); ok {
+				s.rules[g] = append(s.rules[g], p)
+			} else if _, target, _ := strings.Cut(r, " -g "); leadsToEndpoints(r) {
+				s.hops[target] = append(s.hops[target], p)
+			}
+		}
+	}
+	return s
+}
+
+// add replaces the rules of an endpoint.
+func (s *trees) add(out script, ep endpoint.Endpoint) {
+	g := ep.Generation
+	s.deleteRules(out, s.rules[g])
+	for _, h := range s.pathOf(ep) {
+		if _, exists := s.size[h.next]; !exists {
+			out.add(h.table, "-N "+h.next) // iptables refuses this if another program has restored the chain
+			s.size[h.next] = 0
+		}
+		if !slices.Contains(s.hops[h.next], h.placed) {
+			s.appendRule(out, h.placed)
+			s.hops[h.next] = append(s.hops[h.next], h.placed)
+		}
+	}
+	out.rewrite(placeOf(g.Chain()), s.chainRules(ep))
+	s.rules[g] = s.leafRules(ep)
+	for _, r := range s.rules[g] {
+		s.appendRule(out, r)
+	}
+}
+
+// remove deletes the rules and chain of an endpoint. Some may be missing.
+func (s *trees) remove(out script, g endpoint.Generation) {
+	s.deleteRules(out, s.rules[g])
+	delete(s.rules, g)
+	out.rewrite(placeOf(g.Chain()), nil)
+	out.add("filter", "-X "+g.Chain())
+}
+
+func (s *trees) appendRule(out script, r placed) {
+	out.add(r.table, "-A "+r.chain+" "+r.rule)
+	s.size[r.chain]++
+}
+
+func (s *trees) deleteRules(out script, rules []placed) {
+	for _, r := range rules {
+		out.add(r.table, "-D "+r.chain+" "+r.rule)
+		s.size[r.chain]--
+	}
+}
+
+// prune deletes all empty branches, and those that become empty by that.
+func (s *trees) prune(out script) {
+	for name, size := range s.size {
+		if size == 0 && isBranch(name) {
+			s.deleteRules(out, s.hops[name])
+			out.add(placeOf(name).table, "-X "+name)
+			delete(s.hops, name)
+			delete(s.size, name)
+			s.prune(out)
+			return
+		}
+	}
+}
+
+// isBranch reports whether a chain is in a tree, below its root.
+func isBranch(name string) bool {
+	return strings.HasPrefix(name, filterRoot+"-") || strings.HasPrefix(name, natRoot+"-")
+}
+
+var endpointChain = lazyre.New(`^` + endpoint.ChainPrefix + `[0-9a-f]{12}$`)
+
+func isEndpointChain(name string) bool { return endpointChain.MatchString(name) }
+
+func isInTrees(name string) bool { return name == filterRoot || name == natRoot || isBranch(name) }
+
+func isOfChildren(name string) bool { return isInTrees(name) || isEndpointChain(name) }
+
+// placeOf adds the table to a chain of a tree or an endpoint.
+func placeOf(name string) place {
+	if strings.HasPrefix(name, natRoot) {
+		return place{"nat", name}
+	}
+	return place{"filter", name}
+}
+
+// nativeRule stands for the rules of a chain that iptables cannot print.
+const nativeRule = "(a native rule of nft)"
+
+// readByName reads the wanted chains of the tables filter and nat. It follows no jumps, because one may be missing.
+func (f *Firewall) readByName(ctx context.Context, wanted func(name string) bool) (view, error) {
+	if f.legacy { // it loads whole tables anyway, and can print each rule
+		out, err := f.run(ctx, script{"filter": {"-S"}, "nat": {"-S"}})
+		v := view{}
+		v.parse(strings.Split(out, "\n"))
+		maps.DeleteFunc(v, func(name string, _ []string) bool { return !wanted(name) })
+		return v, err
+	}
+	names, err := nft.ChainNames(f.family, func(table, name string) bool {
+		return wanted(name) && placeOf(name).table == table
+	})
+	if err != nil {
+		return nil, err
+	}
+	var places []place
+	for _, name := range names {
+		places = append(places, placeOf(name))
+	}
+	v, err := f.read(ctx, places)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range names {
+		if v[name] == nil {
+			v[name] = []string{nativeRule}
+		}
+	}
+	return v, nil
+}
+
+// load returns the trees. If it has to read them, it adds the lines of tidy, which the caller must write.
+func (f *Firewall) load(ctx context.Context, out script) (*trees, error) {
+	if f.trees == nil {
+		v, err := f.readByName(ctx, isInTrees)
+		if err != nil {
+			return nil, err
+		}
+		v.tidy(out)
+		f.trees = f.treesOf(v)
+	}
+	return f.trees, nil
+}
+
+// commit writes the lines that have changed the trees.
+func (f *Firewall) commit(ctx context.Context, lines script) error {
+	f.trees.prune(lines)
+	err := f.write(ctx, lines)
+	if err != nil {
+		f.trees = nil // one table may have changed, but not the other
+	}
+	return err
+}
