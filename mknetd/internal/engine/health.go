@@ -93,7 +93,7 @@ func (s *Status) countByState() map[string]int {
 	return counts
 }
 
-// reportChildren adds the problems that block a new child.
+// reportChildren adds the problems of children. All but a missing uplink block a new one.
 func (s *Status) reportChildren(h *api.Health) {
 	const child = endpoint.Multikernel
 	block := func(code, text string) {
@@ -106,7 +106,7 @@ func (s *Status) reportChildren(h *api.Health) {
 	}
 	someRun := h.Endpoints[string(endpoint.Ready)] > 0
 	if _, _, err := s.host.ForNewEndpoint(); err != nil {
-		block("egress-missing", message(err))
+		h.Causes = append(h.Causes, api.HealthCause{Code: "egress-missing", Message: message(err), Mode: child})
 		h.LimitsExisting = h.LimitsExisting || someRun
 	}
 	if err := s.host.ChildPoolsProblem(); err != nil {

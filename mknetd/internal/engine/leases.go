@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"net/netip"
 	"slices"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"mknet/internal/uptime"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/ipam"
+	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -57,7 +59,7 @@ func OpenAddresses(cfg config.Config, store *records.Store) (*ipam.Addresses, er
 
 // Allocate reserves an address of a pod pool for a later endpoint (POST
 // /v1/ipam/allocate).
-func (a *Allocator) Allocate(_ context.Context, req api.LeaseRequest, peer endpoint.Process) (api.Lease, error) {
+func (a *Allocator) Allocate(ctx context.Context, req api.LeaseRequest, peer endpoint.Process) (api.Lease, error) {
 	ttl := defaultLease
 	if req.TTLSeconds != 0 {
 		ttl = time.Duration(req.TTLSeconds) * time.Second
@@ -70,7 +72,7 @@ func (a *Allocator) Allocate(_ context.Context, req api.LeaseRequest, peer endpo
 	if err != nil {
 		return api.Lease{}, err
 	}
-	l, err := a.addresses.Lease(p.Name, req.Address, owner(req.Pod), ttl)
+	l, err := a.leaseUsable(ctx, p, req, ttl)
 	if err != nil {
 		return api.Lease{}, err
 	}
@@ -86,6 +88,32 @@ func (a *Allocator) Allocate(_ context.Context, req api.LeaseRequest, peer endpo
 		Owner:     l.Owner,
 		ExpiresAt: time.Now().Add(ttl).UTC(),
 	}, nil
+}
+
+// leaseUsable leases an address that an ADD would take too.
+func (a *Allocator) leaseUsable(
+	ctx context.Context, p endpoint.Pool, req api.LeaseRequest, ttl time.Duration,
+) (ipam.Hold, error) {
+	var never []netip.Prefix
+	var skipped error
+	for ctx.Err() == nil {
+		l, err := a.addresses.Lease(p.Name, req.Address, owner(req.Pod), ttl, never...)
+		if err != nil || req.Address.IsValid() {
+			return l, explainExhausted(err, skipped)
+		}
+		pod := endpoint.Endpoint{Mode: endpoint.Veth, Pool: p.Name, Address: l.Address}
+		pod.IPv6.Address = l.Address6
+		skipped = a.links.Conflict(pod, a.host.Ranges())
+		occupied, ok := errors.AsType[*links.OccupiedError](skipped)
+		if !ok { // the ADD looks again, and reports any other error
+			return l, nil
+		}
+		if err := a.addresses.EndLease(l.Lease); err != nil {
+			return l, err
+		}
+		never = append(never, occupied.Range)
+	}
+	return ipam.Hold{}, context.Cause(ctx)
 }
 
 // podPool returns the pool for a pod.

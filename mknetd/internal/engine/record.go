@@ -96,10 +96,7 @@ func (a *Allocator) newRecord(
 	if err != nil {
 		return endpoint.Endpoint{}, err
 	}
-	_, mtu, offline := a.host.ForNewEndpoint()
-	if req.Mode.HasShim() && offline != nil {
-		return endpoint.Endpoint{}, offline
-	}
+	_, mtu, _ := a.host.ForNewEndpoint() // on an offline host, a repair adds the uplink later
 	if req.Mode.IsChild() {
 		if err := a.host.Usable(a.cfg.ChildPool, a.cfg.TransitPool); err != nil {
 			return endpoint.Endpoint{}, err
@@ -152,11 +149,12 @@ func (a *Allocator) allocate(
 	if err != nil {
 		return ep, err
 	}
-	fixed := req.Address.IsValid() || req.Address6.IsValid() || req.Lease != "" || req.IPAM != nil
-	for tried := map[netip.Addr]bool{}; ; {
+	fixed := req.Address.IsValid() || req.Lease != "" || req.IPAM != nil
+	var skipped error // why the last address was of no use
+	for {
 		ep, err := address(ep, req, prefer)
 		if err != nil {
-			return ep, err
+			return ep, explainExhausted(err, skipped)
 		}
 		recorded, err := a.writeFirstRecord(ctx, ep, req, free)
 		if err == nil {
@@ -164,15 +162,28 @@ func (a *Allocator) allocate(
 			return recorded, nil
 		}
 		a.addresses.Cancel(ep.Address)
-		switch {
-		case !errors.Is(err, links.ErrForeign):
+		if !errors.Is(err, links.ErrForeign) {
 			return ep, err
-		case fixed, tried[ep.Address], ctx.Err() != nil:
-			return ep, api.Errorf(api.FailedPrecondition, "%v (remove the route, or configure another pool)", err)
 		}
-		tried[ep.Address] = true
-		prefer.First = nil
+		occupied, ok := errors.AsType[*links.OccupiedError](err)
+		if !ok || fixed || occupied.Address == req.Address6 || ctx.Err() != nil {
+			return ep, foreignRoute(err)
+		}
+		skipped = err
+		prefer.Never = append(prefer.Never, links.Single(ep.Address), occupied.Range)
 	}
+}
+
+func foreignRoute(err error) error {
+	return api.Errorf(api.FailedPrecondition, "%v (remove the route, or configure another pool)", err)
+}
+
+// explainExhausted names a foreign route, if only such routes keep a pool from having a free address.
+func explainExhausted(err, skipped error) error {
+	if skipped != nil && api.CodeOf(err) == api.ResourceExhausted {
+		return foreignRoute(fmt.Errorf("the pool has no other free address: %w", skipped))
+	}
+	return err
 }
 
 // childAddress sets the addresses of a child.

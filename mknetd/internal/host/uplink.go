@@ -107,7 +107,7 @@ func (s *Shared) ConfirmedUplink() (links.Uplink, error) {
 }
 
 // ForNewEndpoint returns uplink and MTU for a new endpoint. The error says that the host is
-// offline; a pod can use the values all the same.
+// offline; an endpoint can use the values all the same.
 func (s *Shared) ForNewEndpoint() (links.Uplink, int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -151,7 +151,7 @@ func (a *Addresses) find(pool string, want netip.Addr, prefer Preference) (netip
 	for range p.Slots() {
 		addr := p.At(a.next[pool])
 		a.next[pool] = (a.next[pool] + 1) % p.Slots()
-		if !a.available(pool, addr) {
+		if !a.available(pool, addr, prefer) {
 			continue
 		}
 		switch _, held := a.holds[addr]; {
@@ -179,9 +179,10 @@ func (a *Addresses) older(best, addr netip.Addr) netip.Addr {
 }
 
 // available returns true if the address and its twin are free.
-func (a *Addresses) available(pool string, addr netip.Addr) bool {
-	_, requested := a.used6[a.Pools[pool].Twin(addr)]
-	return !requested && !a.taken(pool, addr)
+func (a *Addresses) available(pool string, addr netip.Addr, prefer Preference) bool {
+	twin := a.Pools[pool].Twin(addr)
+	_, requested := a.used6[twin]
+	return !requested && !a.taken(pool, addr) && !prefer.excludes(addr, twin)
 }
 
 // taken returns true if an endpoint or a lease has the address, or if it is in the /30
@@ -336,11 +337,13 @@ func (a *Addresses) Release(addr netip.Addr, forget func() error) error {
 	return nil
 }
 
-// Lease reserves an address for an endpoint of owner; empty: for any endpoint.
-func (a *Addresses) Lease(pool string, want netip.Addr, owner string, ttl time.Duration) (Hold, error) {
+// Lease reserves an address for an endpoint of owner; empty: for any endpoint. never is that of Preference.
+func (a *Addresses) Lease(
+	pool string, want netip.Addr, owner string, ttl time.Duration, never ...netip.Prefix,
+) (Hold, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	addr, err := a.find(pool, want, Preference{})
+	addr, err := a.find(pool, want, Preference{Never: never})
 	if err != nil {
 		return Hold{}, err
 	}

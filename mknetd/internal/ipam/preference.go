@@ -11,13 +11,19 @@ import (
 type Preference struct {
 	First []netip.Addr
 	Last  map[netip.Addr]bool // only if no other is free; this overrides First
+	Never []netip.Prefix      // in use by other programs
+}
+
+// excludes reports whether Never has one of the addresses.
+func (p Preference) excludes(addrs ...netip.Addr) bool {
+	return slices.ContainsFunc(p.Never, func(used netip.Prefix) bool { return slices.ContainsFunc(addrs, used.Contains) })
 }
 
 // preferred returns the first free address of prefer.First.
 func (a *Addresses) preferred(pool string, prefer Preference) (netip.Addr, bool) {
 	for _, addr := range prefer.First {
 		_, err := a.Pools[pool].SlotOf(addr)
-		if err == nil && a.available(pool, addr) && !a.comesLast(pool, addr, prefer) {
+		if err == nil && a.available(pool, addr, prefer) && !a.comesLast(pool, addr, prefer) {
 			return addr, true
 		}
 	}

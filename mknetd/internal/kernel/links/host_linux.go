@@ -31,7 +31,8 @@ type Host struct {
 	foreign   atomic.Pointer[sync.Map] // indexes of all other links; nil without Watch
 	nsIDs     namespaceIDs
 
-	drained atomic.Pointer[time.Time] // see Drained
+	drained   atomic.Pointer[time.Time]       // see Drained
+	discarded atomic.Pointer[[]netlink.Route] // see discarding
 }
 
 // New returns the namespace of mknetd itself.

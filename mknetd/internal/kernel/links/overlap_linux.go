@@ -12,7 +12,6 @@ import (
 
 	"mknet/internal/ipnet"
 	"mknet/internal/nldump"
-	"mknet/internal/traits"
 	"mknet/spec/endpoint"
 )
 
@@ -22,14 +21,22 @@ type Range struct {
 	Prefix  netip.Prefix
 	Gateway netip.Addr // only of a pool of pods
 
-	// SkipsSlots lets a child pool work without each /30 of which the host uses an address.
+	// SkipsSlots lets a child pool work beside a whole network of the host. Each pool works beside single addresses.
 	SkipsSlots bool
 }
 
 // skips returns true if the pool works without this part: ADD passes over its addresses.
 func (r Range) skips(part netip.Prefix) bool {
-	keepsGateway := r.Gateway.IsValid() && !part.Contains(r.Gateway)
-	return part.Bits() > r.Prefix.Bits() && (r.SkipsSlots || keepsGateway)
+	switch {
+	case part.Bits() <= r.Prefix.Bits():
+		return false
+	case r.Gateway.IsValid():
+		return !part.Contains(r.Gateway)
+	case r.Prefix.Addr().Is6() && part.Contains(endpoint.FirstAddress(r.Prefix)): // the host's, on each child's link
+		return false
+	}
+	fitsOneSlot := part.Addr().BitLen()-part.Bits() <= 32-endpoint.SlotBits
+	return r.SkipsSlots || fitsOneSlot
 }
 
 // Ranges returns all address ranges of mknetd.
@@ -118,18 +125,22 @@ func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 			note(Single(addrOf(a.IP)), network, what, links[a.LinkIndex])
 		}
 	}
+	var discarded []netlink.Route
 	for _, r := range routes {
 		to := ipnet.Prefix(r.Dst)
 		// BGP daemons and DHCPv6 clients add such a route for a prefix that is routed to the host.
 		if discards(r) && slices.ContainsFunc(ranges, func(our Range) bool { return our.Prefix == to }) {
 			continue
 		}
-		if discards(r) { // Conflict cannot see it, so no pool can skip its addresses
-			note(to, netip.Prefix{}, "route "+s.describe(r), nil)
-		} else if r.LinkIndex == 0 || foreign(r.LinkIndex) { // a route with several hops has no link
+		skipsIt := func(our Range) bool { return our.Prefix.Overlaps(to) && our.skips(to) }
+		if discards(r) && slices.ContainsFunc(ranges, skipsIt) {
+			discarded = append(discarded, r)
+		}
+		if discards(r) || r.LinkIndex == 0 || foreign(r.LinkIndex) { // a route with several hops has no link
 			note(to, to, "route "+s.describe(r), nil)
 		}
 	}
+	h.discarded.Store(&discarded)
 	for i, o := range found {
 		found[i].Free = free(o.Prefix, taken)
 	}
@@ -155,73 +166,6 @@ func free(like netip.Prefix, taken []netip.Prefix) netip.Prefix {
 			return p
 		}
 	}
-}
-
-// Conflict returns an error if a foreign route leads to an address of the endpoint. A
-// route wider than the address's range does not count. It is fast enough for each ADD;
-// call it before you make the endpoint's objects.
-func (h *Host) Conflict(ep endpoint.Endpoint, ranges []Range) error {
-	ranges = append(slices.Clone(ranges), Range{Prefix: ep.Subnet}, Range{Prefix: ep.IPv6.Subnet}) // the subnets of an IPAM plugin
-	s := h.brief()
-	for _, addr := range claimedAddresses(ep, ranges) {
-		if !addr.IsValid() { // pods have no transit address
-			continue
-		}
-		r, err := s.lookup(addr)
-		if err != nil {
-			return err
-		}
-		from := slices.IndexFunc(ranges, func(r Range) bool { return r.Prefix.Contains(addr) })
-		if r == nil || ipnet.Prefix(r.Dst).Bits() < ranges[from].Prefix.Bits() {
-			continue
-		}
-		if l, err := h.route.LinkByIndex(r.LinkIndex); err == nil {
-			if g, ours := markOf(l); ours && g == ep.Generation {
-				continue
-			}
-			// Each engine knows only its own networks. Our unreachable rule would cut the host off that bridge.
-			if traits.Of(ep).OwnsSubnet && l.Type() == "bridge" {
-				return fmt.Errorf("address %s: the bridge %s has the subnet %s, so one of the two networks needs another: %w",
-					addr, l.Attrs().Name, ipnet.Prefix(r.Dst), ErrForeign)
-			}
-		}
-		// An IPAM plugin may share its subnet with the LAN, or with the bridge of an earlier plugin.
-		if ep.IPAM != "" && r.Type == unix.RTN_UNICAST && !ipnet.Prefix(r.Dst).IsSingleIP() {
-			if err := h.hidesRouter(ep.IP(endpoint.FamilyOf(addr))); err != nil {
-				return err
-			}
-			continue
-		}
-		return fmt.Errorf("address %s: already reached by route %s: %w", addr, s.describe(*r), ErrForeign)
-	}
-	return nil
-}
-
-// claimedAddresses returns the addresses that no foreign route may lead to. In a range that skips slots, that is
-// the whole /30, because Overlaps does not report a route to its gateway.
-func claimedAddresses(ep endpoint.Endpoint, ranges []Range) []netip.Addr {
-	all := append(ep.Addresses(), ep.TransitPeer)
-	i := slices.IndexFunc(ranges, func(r Range) bool { return r.SkipsSlots && r.Prefix.Contains(ep.Address) })
-	if i < 0 {
-		return all
-	}
-	for _, addr := range endpoint.SlotAddresses(ep.Address) {
-		if addr != ep.Address && addr != ranges[i].Prefix.Addr() { // the host may have the first address
-			all = append(all, addr)
-		}
-	}
-	return all
-}
-
-// hidesRouter returns an error if the pod or its gateway would take the address of a router of the host.
-func (h *Host) hidesRouter(ip endpoint.IP) error {
-	hops, err := h.hops()
-	for _, way := range hops {
-		if way.router == ip.Address || way.router == ip.Gateway && ip.Gateway.IsGlobalUnicast() {
-			return fmt.Errorf("address %s with gateway %s: %s is the host's router to %s: %w", ip.Address, ip.Gateway, way.router, way.to, ErrForeign)
-		}
-	}
-	return err
 }
 
 func (s nsHandle) linkName(index int) string {
