@@ -2,6 +2,19 @@
 groups:
 - name: mknet
   rules:
+  # If the name of your scrape job lacks "mknet", this alert ends after a week.
+  - alert: MknetDown
+    expr: up{job=~".*mknet.*"} == 0 or (up == 0 and on (job, instance) last_over_time(mknet_ready_bool[7d]))
+    for: 1m
+    annotations: {summary: "mknetd does not answer. Nothing can start, and nothing is repaired."}
+  - alert: MknetChildOffline
+    expr: sum without (cause) (mknet_offline_endpoints) > 0
+    for: 1m
+    annotations: {summary: "A child has no network. mknetd doctor names it."}
+  - alert: MknetNoUplink
+    expr: mknet_health_causes{code="egress-missing"} > 0
+    for: 1m
+    annotations: {summary: "The host has no uplink, so no endpoint reaches other machines."}
   - alert: MknetNotReady
     expr: mknet_ready_bool == 0
     for: 1m

@@ -17,6 +17,7 @@ import (
 	"strings"
 	"time"
 
+	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
 	"mknet/spec/crash"
 	"mknet/spec/endpoint"
@@ -36,6 +37,7 @@ type call struct {
 	body   []byte
 	ns     *os.File                        // nil after a handler has taken it
 	about  []any                           // log attributes from the handler
+	name   string                          // of the endpoint, for the log
 	answer func(http.ResponseWriter) error // writes a reply that is not JSON
 }
 
@@ -54,6 +56,17 @@ func (c *call) note(a endpoint.Attachment, gen endpoint.Generation) {
 	if !gen.IsZero() {
 		c.about = append(c.about, "generation", gen.String())
 	}
+	if c.name == "" { // now, because a DEL leaves no record
+		ep, _ := c.s.cfg.Parts.Endpoints.Find(api.Selector{Attachment: a, Generation: gen})
+		ep.Attachment = cmp.Or(ep.Attachment, a)
+		c.name = records.Name(ep)
+	}
+}
+
+// noteNew is note for a request that may have failed to make its endpoint.
+func (c *call) noteNew(req api.CreateRequest, gen endpoint.Generation) {
+	c.name = records.Name(endpoint.Endpoint{Attachment: req.Attachment, Pod: req.Pod})
+	c.note(req.Attachment, gen)
 }
 
 // bound is a route as an http.Handler.
@@ -298,6 +311,9 @@ func (c *call) log(status int, refused *api.Error, took time.Duration) {
 	if refused != nil {
 		code = refused.Code
 		attrs = append(attrs, "code", string(code), "err", refused.Message)
+	}
+	if c.name != "" {
+		attrs = append(attrs, "name", c.name)
 	}
 	if code == api.Internal {
 		level = slog.LevelError

@@ -9,7 +9,7 @@ import (
 
 func create(ctx context.Context, p *Parts, c *call, req api.CreateRequest) (any, error) {
 	ep, err := p.Creator.Create(ctx, req, c.takeNS(), c.peer)
-	c.note(req.Attachment, ep.Generation)
+	c.noteNew(req, ep.Generation)
 	return ep, err
 }
 

@@ -89,6 +89,10 @@ func (f *fake) Create(ctx context.Context, req specapi.CreateRequest, ns *os.Fil
 	return f.create(ctx, req, ns, peer)
 }
 
+func (f *fake) Find(specapi.Selector) (endpoint.Endpoint, error) {
+	return endpoint.Endpoint{}, specapi.Errorf(specapi.NotFound, "only the log asks")
+}
+
 func (f *fake) Get(ctx context.Context, gen endpoint.Generation) (endpoint.Endpoint, error) {
 	if f.get == nil {
 		ep := sample(endpoint.Attachment{Network: "n", ContainerID: "c", IfName: "eth0"})

@@ -59,6 +59,9 @@ func (s *Server) serveLine(ctx context.Context, conn *passConn, begin []byte) {
 		code = refused.Code
 		attrs = append(attrs, "code", string(code), "err", refused.Message)
 	}
+	if call.Name != "" {
+		attrs = append(attrs, "name", call.Name)
+	}
 	if code == api.Internal {
 		level = slog.LevelError
 	} else if lineKinds[call.Method] == read {

@@ -56,6 +56,7 @@ type Status interface {
 // Endpoints reads, checks and deletes endpoints.
 type Endpoints interface {
 	Get(ctx context.Context, gen endpoint.Generation) (endpoint.Endpoint, error)
+	Find(sel api.Selector) (endpoint.Endpoint, error)
 	List(ctx context.Context, filter api.Filter) ([]endpoint.Endpoint, error)
 	Counters(ctx context.Context, gen endpoint.Generation) (api.CountersReply, error)
 	// Check: sel has the same generation, or is zero if the request had no body.

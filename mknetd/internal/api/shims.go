@@ -31,7 +31,7 @@ func reportCounters(ctx context.Context, p *Parts, c *call, req api.CountersRepo
 
 func provision(ctx context.Context, p *Parts, c *call, req api.ProvisionRequest) (any, error) {
 	rep, err := p.Creator.Provision(ctx, req, c.peer)
-	c.note(req.Attachment, rep.Endpoint.Generation)
+	c.noteNew(req.CreateRequest, rep.Endpoint.Generation)
 	return rep, err
 }
 

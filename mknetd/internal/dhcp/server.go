@@ -21,6 +21,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"mknet/mknetd/internal/kernel/netns"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 )
 
@@ -44,6 +45,7 @@ type Server struct {
 
 type guest struct {
 	gen             endpoint.Generation
+	name            string // for the log
 	address         netip.Addr
 	place           endpoint.Namespace // where mknetd last found the namespace; Server.mu protects it
 	socket          *net.UDPConn
@@ -104,6 +106,7 @@ func (s *Server) Ensure(ctx context.Context, ep endpoint.Endpoint, ns *netns.Nam
 	}}
 	g := &guest{
 		gen: ep.Generation, address: ep.Address, place: ns.ID(), warn: rate.Sometimes{Every: 1000},
+		name:     records.Name(ep),
 		settings: request{Guest: ep.GuestView(), MTUBytes: ep.MTUBytes, DNS: ep.DNS},
 	}
 	err := ns.Do(func() error {
@@ -169,7 +172,9 @@ func (s *Server) listenLocked(g *guest, c syscall.Conn, serve func(*guest, []byt
 
 func (s *Server) note(g *guest, err error) {
 	if err != nil && !g.closed.Load() {
-		g.warn.Do(func() { s.log.Warn("cannot reply to a DHCP request", "generation", g.gen.String(), "err", err) })
+		g.warn.Do(func() {
+			s.log.Warn("cannot reply to a DHCP request", "generation", g.gen.String(), "err", err, "name", g.name)
+		})
 	}
 }
 

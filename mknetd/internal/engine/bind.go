@@ -70,6 +70,7 @@ func (e *Engine) Bind(
 	bindRecorded.Here()
 	if another {
 		logEvent(e.log, "bound", bound, peer, slog.String("sandbox", sandbox.String()))
+		e.outages.updateAfter(e.ctx, gen, outageGrace) // its shim may never come
 	}
 	return api.BindReply{Endpoint: bound, Nonce: nonce}, nil
 }
@@ -143,6 +144,7 @@ func (e *Engine) Unbind(
 		return err
 	}
 	unbindRecorded.Here()
+	e.outages.update(e.ctx, gen)
 	logEvent(e.log, "unbound", unbound, peer, slog.String("sandbox", ep.Binding.Sandbox.String()))
 	if err := e.replaceUsedTun(ctx, unbound); err != nil {
 		e.queue.AddAfter(gen, firstRetry)

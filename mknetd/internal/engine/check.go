@@ -10,6 +10,7 @@ import (
 	"mknet/mknetd/internal/kernel"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/metrics"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
 	"mknet/spec/crash"
 	"mknet/spec/endpoint"
@@ -62,6 +63,7 @@ func (e *Engine) Check(ctx context.Context, gen endpoint.Generation, sel api.Sel
 		return api.CheckReply{}, err
 	}
 	faults = append(faults, shared...)
+	faults = append(faults, e.outages.deadShim(e.ctx, ep)...)
 	e.counts.Found(metrics.ByCheck, faults)
 	return api.CheckReply{Endpoint: ep, Faults: faults}, nil
 }
@@ -122,7 +124,8 @@ func (e *Engine) degrade(ep endpoint.Endpoint, faults []endpoint.Fault) error {
 	}
 	degradedRecorded.Here()
 	if len(reasons) > 0 {
-		e.log.Warn("endpoint is degraded", "generation", ep.Generation.String(), "faults", reasons)
+		e.log.Warn("endpoint is degraded", "generation", ep.Generation.String(), "faults", reasons,
+			"name", records.Name(ep))
 	} else {
 		logEvent(e.log, "healthy", updated, endpoint.Process{})
 	}

@@ -18,7 +18,8 @@ import (
 // It locks no endpoint, because a shim may report during a DEL. It reads the record under mu, which remove needs too.
 // So it stores nothing after the endpoint's deletion.
 type ShimReports struct {
-	store recordReader
+	store    recordReader
+	reported func(gen endpoint.Generation, offline bool) // called after each report of a shim, without mu
 
 	watching watch.Shims
 	mu       sync.Mutex
@@ -91,17 +92,25 @@ func (s *ShimReports) total() api.Counters {
 	return sum
 }
 
-// offline returns the cause in the last report of the endpoint's shim, if that has one.
-func (s *ShimReports) offline(ep endpoint.Endpoint) api.Offline {
+// stored returns the last report of the endpoint's shim, or zero.
+func (s *ShimReports) stored(ep endpoint.Endpoint) api.CountersReply {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.of[ep.Generation].replyFor(ep.Binding).Offline
+	return s.of[ep.Generation].replyFor(ep.Binding)
 }
 
 // ReportCounters stores the totals from the attached shim.
 func (s *ShimReports) ReportCounters(
 	_ context.Context, gen endpoint.Generation, req api.CountersReport, peer endpoint.Process,
 ) error {
+	if err := s.reportShim(gen, req, peer); err != nil {
+		return err
+	}
+	s.reported(gen, req.Offline.Cause != "")
+	return nil
+}
+
+func (s *ShimReports) reportShim(gen endpoint.Generation, req api.CountersReport, peer endpoint.Process) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ep, err := s.store.Get(gen)

@@ -13,7 +13,7 @@ import (
 
 func TestReportsComeFromTheShimAndNeverGoDown(t *testing.T) {
 	st := emptyStore(t)
-	s := &ShimReports{store: st}
+	s := &ShimReports{store: st, reported: func(endpoint.Generation, bool) {}}
 	shim := endpoint.Process{PID: 7, StartTime: 1}
 	ep := addRecord(t, st, attached(shim))
 	report := func(by endpoint.Process, packets uint64) error {
@@ -41,7 +41,7 @@ func TestReportsComeFromTheShimAndNeverGoDown(t *testing.T) {
 
 func TestReportsKeepNoConnectionAfterADel(t *testing.T) {
 	st := emptyStore(t)
-	s := &ShimReports{store: st}
+	s := &ShimReports{store: st, reported: func(endpoint.Generation, bool) {}}
 	shim := endpoint.Process{PID: 7}
 	gen := addRecord(t, st, attached(shim)).Generation
 	keep, err := s.Watch(gen, shim)

@@ -14,6 +14,7 @@ import (
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
 	"mknet/spec/crash"
 	"mknet/spec/delqueue"
@@ -118,7 +119,7 @@ func (e *Engine) createIn(
 func (e *Engine) logCreated(ready endpoint.Endpoint, peer endpoint.Process) {
 	if ready.Mode.IsChild() && len(ready.DNS.Nameservers) == 0 {
 		e.log.Warn("the child gets no DNS server until the host names one that it can reach: set resolver.nameservers",
-			"endpoint", ready.Attachment.String())
+			"endpoint", ready.Attachment.String(), "name", records.Name(ready))
 	}
 	attrs := []slog.Attr{slog.String("netns", ready.Namespace.Path), slog.String("address", ready.Address.String())}
 	if ready.DualStack() {

@@ -6,6 +6,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 )
 
@@ -37,7 +38,8 @@ func (e *Engine) assignDefaultRoute(
 	heirRecorded.Here()
 	err = e.ensureAll(ctx, heir, ofLinks([]*links.Object{e.links.MainDefault(heir, f, ns)}))
 	if err != nil && heir.Mode.IsPod() { // its owner may have renamed the interface, or set it down
-		e.log.Warn("the pod has no default route now", "generation", heir.Generation.String(), "err", err)
+		e.log.Warn("the pod has no default route now", "generation", heir.Generation.String(), "err", err,
+			"name", records.Name(heir))
 		return nil
 	}
 	return err

@@ -211,6 +211,7 @@ func (e *Engine) removeRecord(ep endpoint.Endpoint) error {
 	}
 	recordRemoved.Here()
 	e.reports.remove(ep.Generation)
+	e.outages.update(e.ctx, ep.Generation)
 	e.wrongRules.Delete(ep.Generation)
 	ep.State = endpoint.Deleting // after a failed ADD, ep still has the old state
 	logEvent(e.log, "deleted", ep, endpoint.Process{})

@@ -144,7 +144,7 @@ func (d *dnsFollower) updateDNS(ctx context.Context, settings hostDNS) error {
 		if failed.Err() != nil {
 			break
 		}
-		updates.Go(func() error { return d.updateDNSOf(ctx, ep, settings) })
+		updates.Go(func() error { return withName(ep, d.updateDNSOf(ctx, ep, settings)) })
 	}
 	return updates.Wait()
 }

@@ -27,6 +27,7 @@
 //	liveness          liveness.go  finds lost namespaces and shims     DHCP sockets, the Queue
 //	janitor           orphans.go   removes objects without a record    those, damaged records and their addresses
 //	ShimReports       counters.go  has the shims' totals and sockets   only its own state
+//	outages           outages.go   knows children that stay offline    only its own state
 //	Queue             queue.go     has the endpoints to reconcile      only its own state
 //
 // These own the loops that Start begins, beside the workers:
@@ -42,8 +43,8 @@
 //	Status            health.go    health, settings and metrics        nothing
 //	View              view.go      serves package trace                nothing, except through liveness
 //
-// Three parts have more files. Allocator is also in pods.go, dualstack.go and leases.go, janitor in damaged.go, and
-// Status in stats.go. In a cluster, Allocator also takes the claim on a new address (claims.go).
+// Four parts have more files. Allocator is also in pods.go, dualstack.go and leases.go, janitor in damaged.go,
+// Status in stats.go, and View in child_link.go. In a cluster, Allocator also claims a new address (claims.go).
 //
 // # Locks
 //

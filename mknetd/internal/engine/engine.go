@@ -74,6 +74,7 @@ type Engine struct {
 	liveness  *liveness
 	janitor   *janitor
 	reports   *ShimReports
+	outages   *outages
 	deferred  *deferredDels
 
 	attachments keyedLocks[endpoint.Attachment] // held during each change of an endpoint

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/records"
 	"mknet/mknetd/internal/system/process"
 	"mknet/spec/crash"
 	"mknet/spec/endpoint"
@@ -81,7 +82,7 @@ func (e *evictor) finishEviction(evicted *eviction, wait time.Duration) {
 		return
 	}
 	if err != nil {
-		e.log.Error("open the previous shim", "generation", gen, "err", err)
+		e.log.Error("open the previous shim", "generation", gen, "err", err, "name", records.Name(evicted.ep))
 		return
 	}
 	defer unix.Close(pidfd)
@@ -90,7 +91,7 @@ func (e *evictor) finishEviction(evicted *eviction, wait time.Duration) {
 	}
 	if err := unix.PidfdSendSignal(pidfd, unix.SIGKILL, nil, 0); err != nil {
 		if !errors.Is(err, unix.ESRCH) {
-			e.log.Error("kill the previous shim", "generation", gen, "err", err)
+			e.log.Error("kill the previous shim", "generation", gen, "err", err, "name", records.Name(evicted.ep))
 		}
 		return
 	}

@@ -28,6 +28,7 @@ type Status struct {
 		tooMany() error
 		count() (n int, oldest time.Duration)
 	}
+	outages   *outages
 	queue     interface{ countUnchecked() int }
 	pools     []string // the names that addresses knows
 	addresses interface{ Count(pool string) ipam.Count }

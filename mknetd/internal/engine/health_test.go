@@ -47,7 +47,7 @@ func TestStatusSaysWhichProblemsBlockAnAdd(t *testing.T) {
 		ready, limits bool
 	}{
 		"":               {ready: true},
-		"egress-missing": {host: troubledHost{uplink: errFake}, limits: true},
+		"egress-missing": {host: troubledHost{uplink: errFake}, ready: true, limits: true},
 		"iptables-fails": {host: troubledHost{iptables: errFake}},
 		"pool-exhausted": {host: troubledHost{fullPools: []string{ipam.Children}}},
 		"degraded":       {degraded: []string{"no TUN"}, ready: true, limits: true},

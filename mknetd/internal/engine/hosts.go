@@ -8,6 +8,7 @@ import (
 	"mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -41,7 +42,7 @@ func (h *hostsFollower) follow(ctx context.Context, now *allowlist.Hosts) (faile
 			complete = false
 			continue
 		}
-		failed = errors.Join(failed, h.recompileLocked(ctx, ep.Generation))
+		failed = errors.Join(failed, withName(ep, h.recompileLocked(ctx, ep.Generation)))
 		unlock()
 	}
 	if complete && failed == nil {
@@ -61,12 +62,14 @@ func (h *hostsFollower) recompileLocked(ctx context.Context, gen endpoint.Genera
 	}
 	l, err := lists.Of(ep)
 	if err != nil {
-		h.log.Warn("a list cannot follow /etc/hosts", "endpoint", ep.Attachment.String(), "err", err)
+		h.log.Warn("a list cannot follow /etc/hosts", "endpoint", ep.Attachment.String(), "err", err,
+			"name", records.Name(ep))
 		return nil
 	}
 	changed, _, err := h.policy.SetList(ep, policy.ListUpdate{List: l, NewBase: true, IfChanged: true})
 	if api.CodeOf(err) == api.InvalidArgument {
-		h.log.Warn("a list cannot follow /etc/hosts", "endpoint", ep.Attachment.String(), "err", err)
+		h.log.Warn("a list cannot follow /etc/hosts", "endpoint", ep.Attachment.String(), "err", err,
+			"name", records.Name(ep))
 		return nil
 	}
 	if changed.Policy != ep.Policy {

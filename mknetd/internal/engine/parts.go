@@ -25,11 +25,13 @@ type recordReader interface {
 
 // buildParts builds the parts that the steps call.
 func (e *Engine) buildParts() {
-	e.reports = &ShimReports{store: e.store}
+	e.outages = &outages{log: e.log, store: e.store}
+	e.reports = &ShimReports{store: e.store, reported: e.outages.onReport(e.ctx)}
 	e.evictor = &evictor{log: e.log, store: e.store}
 	e.lender = &lender{log: e.log, store: e.store, links: e.links}
 	e.deferred = &deferredDels{dir: e.cfg.DeferredDir, socket: e.cfg.Socket, files: e.files, log: e.log}
 	e.liveness = &liveness{store: e.store, queue: e.queue, dhcp: e.dhcp, links: e.links}
+	e.outages.probe = e.View().linkOf
 	e.janitor = &janitor{
 		log:       e.log,
 		policy:    e.policy,
@@ -65,6 +67,7 @@ func (e *Engine) Status(recorder *flows.Recorder) *Status {
 		counts:    e.counts,
 		reports:   e.reports,
 		deferred:  e.deferred,
+		outages:   e.outages,
 		queue:     e.queue,
 		pools:     slices.Collect(maps.Keys(e.addresses.Pools)),
 		addresses: e.addresses,
@@ -89,6 +92,7 @@ func (e *Engine) newWatcher() *watcher {
 		queue:         e.queue,
 		counts:        e.counts,
 		dhcp:          e.dhcp,
+		outages:       e.outages,
 		host:          e.host,
 		links:         e.links,
 	}

@@ -5,6 +5,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 )
 
@@ -22,7 +23,8 @@ func (e *Engine) Rebuild(ctx context.Context) error {
 		g.Go(func() error {
 			// The shared rules and the policy guard it already, so it must not hold up the others.
 			if err := e.rebuildOne(ctx, ep); err != nil {
-				e.log.Warn("cannot repair the endpoint yet, trying again", "generation", ep.Generation.String(), "err", err)
+				e.log.Warn("cannot repair the endpoint yet, trying again", "generation", ep.Generation.String(), "err", err,
+					"name", records.Name(ep))
 			}
 			return ctx.Err()
 		})

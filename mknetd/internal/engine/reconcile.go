@@ -11,6 +11,7 @@ import (
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/netns"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 )
 
@@ -46,7 +47,9 @@ func (e *Engine) reconcileQueue() {
 		if err == nil {
 			e.queue.Forget(gen) // its errors
 		} else if e.ctx.Err() == nil {
-			e.log.Warn("cannot repair the endpoint yet, trying again", "generation", gen.String(), "err", err)
+			ep, _ := e.store.Get(gen) // the shared objects have no name
+			e.log.Warn("cannot repair the endpoint yet, trying again", "generation", gen.String(), "err", err,
+				"name", records.Name(ep))
 			e.queue.AddRateLimited(gen)
 		}
 		if gen != sharedObjects { // reconcileShared adds the endpoints first
@@ -81,9 +84,11 @@ func (e *Engine) reconcile(ctx context.Context, gen endpoint.Generation) error {
 	case ep.DeleteRequested != nil:
 		return e.finishRequestedDelete(ctx, ep)
 	}
+	e.outages.audit(e.ctx, ep, e.queue.isUnchecked(gen))
 	restored, unfinished := e.store.Restore(gen)
 	if restored {
-		e.log.Warn("wrote the record again, because its file was damaged or outdated", "endpoint", ep.Attachment.String())
+		e.log.Warn("wrote the record again, because its file was damaged or outdated", "endpoint", ep.Attachment.String(),
+			"name", records.Name(ep))
 	}
 	if ep.Binding == nil { // an UNBIND may have failed after its write
 		unfinished = errors.Join(unfinished, e.replaceUsedTun(ctx, ep))

@@ -131,6 +131,7 @@ func (e *Engine) ReportRuntime(gen endpoint.Generation, report api.CountersRepor
 			copyRuntime(ep).State = state
 		}
 	})
+	e.outages.update(e.ctx, gen)
 	return err
 }
 

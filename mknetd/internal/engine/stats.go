@@ -32,6 +32,7 @@ func (s *Status) collectEndpoints(to metrics.Scrape) {
 	states := map[endpoint.Mode]map[endpoint.State]int{}
 	degraded := map[endpoint.Mode]int{}
 	bound := 0
+	offline := map[string]int{}
 	for _, mode := range endpoint.Modes() {
 		states[mode] = map[endpoint.State]int{}
 	}
@@ -45,6 +46,7 @@ func (s *Status) collectEndpoints(to metrics.Scrape) {
 		}
 		if ep.State == endpoint.Ready && ep.Binding != nil {
 			bound++
+			offline[s.outages.cause(ep)]++
 		}
 		if ep.State == endpoint.Ready && ep.DualStack() {
 			dual++
@@ -57,6 +59,9 @@ func (s *Status) collectEndpoints(to metrics.Scrape) {
 		to.Send("mknet_degraded_endpoints", float64(degraded[mode]), string(mode))
 	}
 	to.Send("mknet_bound_endpoints", float64(bound))
+	for _, cause := range []string{causeShim, causeLink} {
+		to.Send("mknet_offline_endpoints", float64(offline[cause]), cause)
+	}
 	to.Send("mknet_dual_stack_endpoints", float64(dual))
 }
 

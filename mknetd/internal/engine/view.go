@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/netip"
 
-	"mknet/internal/offline"
 	"mknet/internal/watch"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/netns"
@@ -49,45 +48,17 @@ func (v View) LastHop(ctx context.Context, ep endpoint.Endpoint) (api.TraceStati
 	}
 	s := api.TraceStation{Outcome: api.Dropped, Object: "mk-shim", Inspect: "mknetd endpoints " + ep.Generation.Short()}
 	v.reports.notify(ep.Generation, watch.Asked)
-	reported := v.reports.offline(ep)
-	switch {
-	case ep.Binding == nil:
+	if ep.Binding == nil {
 		s.Why = "no child is bound to the endpoint"
-	case ep.Binding.Carrier() == nil:
-		s.Why = "no mk-shim has attached for sandbox " + ep.Binding.Sandbox.String()
-	case offline.ShimHasEnded(reported.Cause):
-		s.Why = whyOffline(reported)
-	case liveShim(ep) == nil:
-		s.Why = processName(*ep.Binding.Carrier()) + " has ended: the runtime must start another one"
-	case v.liveness.activeCarrier(ctx, ep) == nil:
-		s.Why = "the shim in " + processName(*ep.Binding.Carrier()) + " has ended: the runtime must start another one"
-	case reported.Cause != "":
-		s.Why = whyOffline(reported)
-	case ep.Binding.Runtime != nil && ep.Binding.Runtime.State != endpoint.RuntimeReady:
-		s.Why = processName(*ep.Binding.Carrier()) + " reports that the child's network is " + ep.Binding.Runtime.State
-	default:
+		return s, nil
+	}
+	link := v.linkOf(ctx, ep)
+	s.Why = link.why
+	if link.state == linkUp {
 		s.Outcome = api.Passes
 		s.Why = processName(*ep.Binding.Carrier()) + " runs; this command shows whether the child is connected to it"
 	}
 	return s, nil
-}
-
-// offlineCauses describes the causes that this release knows.
-var offlineCauses = map[string]string{
-	offline.Unreached: "the child's mk-agent does not answer",
-	offline.Stopped:   "the child's mk-agent was stopped",
-	offline.Link:      "the child's mk-agent cannot configure its link",
-	offline.Rebooted:  "the child has rebooted, and needs a new token and generation",
-	offline.Exited:    "the child's command has exited",
-	offline.Failed:    "the shim has ended with an error",
-}
-
-func whyOffline(o api.Offline) string {
-	why := cmp.Or(offlineCauses[o.Cause], "the child is offline ("+o.Cause+")")
-	if o.Text != "" {
-		why += ": " + o.Text
-	}
-	return why
 }
 
 func (v View) nic(ctx context.Context, ep endpoint.Endpoint) (api.TraceStation, error) {

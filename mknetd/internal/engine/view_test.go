@@ -32,7 +32,8 @@ func TestViewNamesTheLastHop(t *testing.T) {
 		st := emptyStore(t)
 		ep := addRecord(t, st, endpoint.Endpoint{Binding: c.binding})
 		ns := &lostNamespace{held: !c.closed}
-		v := View{reports: &ShimReports{store: st}, liveness: &liveness{store: st, dhcp: ns, links: ns}}
+		reports := &ShimReports{store: st, reported: func(endpoint.Generation, bool) {}}
+		v := View{reports: reports, liveness: &liveness{store: st, dhcp: ns, links: ns}}
 		if c.cause != "" {
 			report := api.CountersReport{Offline: api.Offline{Cause: c.cause}}
 			netlab.Must(t, v.reports.ReportCounters(t.Context(), ep.Generation, report, *c.binding.Shim))

@@ -22,6 +22,7 @@ type watcher struct {
 	store         recordReader
 	queue         *Queue
 	counts        *metrics.Counts
+	outages       *outages
 	dhcp          interface{ Wake(endpoint.Generation) }
 	host          interface {
 		Changed()
@@ -105,7 +106,13 @@ func (w *watcher) watchInside(ctx context.Context) {
 			w.checkConfined(ctx)
 		}
 	})
-	w.links.WatchInside(ctx, w.macSeen, changed.Send, w.broken)
+	seen := func(gen endpoint.Generation, mac endpoint.MAC) {
+		w.macSeen(gen, mac)
+		if ep, err := w.store.Get(gen); err == nil && isBoundChild(ep) { // a TUN loses its carrier with its last queue
+			w.outages.updateAfter(ctx, gen, exitDelay)
+		}
+	}
+	w.links.WatchInside(ctx, seen, changed.Send, w.broken)
 }
 
 func (w *watcher) checkConfined(ctx context.Context) {

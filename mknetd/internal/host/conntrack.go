@@ -5,6 +5,7 @@ import (
 
 	"mknet/mknetd/internal/kernel"
 	"mknet/mknetd/internal/kernel/conntrack"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 )
 
@@ -34,7 +35,7 @@ func (s *Shared) OldFlows(ep endpoint.Endpoint) kernel.Object {
 		Create: func(ctx context.Context) error {
 			walked, err := s.sightings.Flush(ctx, ep.Addresses()...)
 			if walked {
-				s.log.Debug("ADD searched all of conntrack", "generation", ep.Generation)
+				s.log.Debug("ADD searched all of conntrack", "generation", ep.Generation, "name", records.Name(ep))
 			}
 			return err
 		},

@@ -9,7 +9,9 @@ import (
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/shares"
 	"mknet/mknetd/internal/metrics"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
+	"mknet/spec/endpoint"
 )
 
 // enforceQuotas divides conntrack and the NAT ports among the endpoints, until Close.
@@ -17,6 +19,7 @@ func (s *Shared) enforceQuotas() {
 	s.quotas.Run(s.ctx, shares.Config{
 		Ports:   firewall.NATPorts(),
 		Log:     s.log,
+		Name:    s.nameOf,
 		Records: s.store,
 		Endpoints: func() (all [][]netip.Addr) {
 			for _, ep := range s.store.List() {
@@ -25,6 +28,15 @@ func (s *Shared) enforceQuotas() {
 			return all
 		},
 	})
+}
+
+// nameOf returns the name of the endpoint with an IPv4 address, or an empty text if it is gone.
+func (s *Shared) nameOf(addr netip.Addr) string {
+	found := s.store.Select(func(ep *endpoint.Endpoint) bool { return ep.Address == addr })
+	if len(found) == 0 {
+		return ""
+	}
+	return records.Name(found[0])
 }
 
 // quotaCauses names the endpoints that are beyond a quota, or were a short while ago.

@@ -130,11 +130,14 @@ func TestMetricsOfARunningDaemon(t *testing.T) {
 	}
 	netlab.Run(t, "sh", "-ec", "ip route del default; ip -6 route del default")
 	netlab.Eventually(t, node.Patience, func() error {
-		if status, body := get(t, base+"/readyz"); status != http.StatusServiceUnavailable || !strings.Contains(body, "egress-missing") {
-			return fmt.Errorf("/readyz without an egress: %d %s", status, body)
+		if _, body := get(t, base+"/metrics"); !strings.Contains(body, `{blocks="false",code="egress-missing"} 1`) {
+			return fmt.Errorf("no metric has the missing egress:\n%s", body)
 		}
 		return nil
 	})
+	if status, body := get(t, base+"/readyz"); status != http.StatusOK {
+		t.Errorf("/readyz without an egress, which an ADD does not need: %d %s", status, body)
+	}
 	netlab.Run(t, "ip", "route", "add", "default", "via", netlab.InternetAddr, "dev", netlab.UplinkName)
 	netlab.Run(t, "ip", "-6", "route", "add", "default", "via", netlab.InternetAddr6, "dev", netlab.UplinkName)
 	n.Stop(t)

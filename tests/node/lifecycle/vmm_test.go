@@ -151,10 +151,12 @@ func TestGuestStartsOnAnOfflineHost(t *testing.T) {
 	n := node.New(t, "auditInterval: 10h")
 	netlab.Shell(t, "ip link set $0 down; ip addr flush dev $0", netlab.UplinkName)
 	n.DoctorNames(t, "no way to other hosts")
-	_, err := n.CNI(t, node.Call{Verb: "STATUS", Config: node.Keys{"mode": "tap"}})
-	netlab.Must(t, err)
+	for _, mode := range []string{"tap", "multikernel"} {
+		_, err := n.CNI(t, node.Call{Verb: "STATUS", Config: node.Keys{"mode": mode}})
+		netlab.Must(t, err)
+	}
 	var all []*node.Workload
-	for _, kind := range []string{"tap", "clone", "netdev"} {
+	for _, kind := range []string{"multikernel", "tap", "clone", "netdev"} {
 		w := n.BootWorkload(t, kind, kind, nil)
 		netlab.MustPing(t, nil, w.Addr())
 		netlab.Must(t, w.CNI(t, n, "CHECK"))

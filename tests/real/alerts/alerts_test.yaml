@@ -3,6 +3,40 @@ rule_files: [../../../deploy/alerts.yaml]
 tests:
 - interval: 1m
   input_series:
+  - {series: 'up{job="hosts", instance="bad"}', values: 1 0x60}
+  - {series: 'up{job="mknetd", instance="bad"}', values: 0x60} # it has never started
+  - {series: 'up{job="hosts", instance="restarted"}', values: 1x59 0 1}
+  - {series: 'up{job="hosts", instance="another-exporter"}', values: 0x60}
+  - {series: 'mknet_ready_bool{job="hosts", instance="bad"}', values: 1 stale}
+  - {series: 'mknet_ready_bool{job="hosts", instance="restarted"}', values: 1x59 stale 1}
+  alert_rule_test:
+  - alertname: MknetDown
+    eval_time: 60m
+    exp_alerts:
+    - exp_labels: {job: hosts, instance: bad}
+      exp_annotations: {summary: "mknetd does not answer. Nothing can start, and nothing is repaired."}
+    - exp_labels: {job: mknetd, instance: bad}
+      exp_annotations: {summary: "mknetd does not answer. Nothing can start, and nothing is repaired."}
+- interval: 1m
+  input_series:
+  - {series: 'mknet_offline_endpoints{instance="bad", cause="shim"}', values: 0 1 0 1} # its shim restarts in vain
+  - {series: 'mknet_offline_endpoints{instance="bad", cause="link"}', values: 0 0 1 0}
+  - {series: 'mknet_offline_endpoints{instance="good", cause="shim"}', values: 0 1 0 0}
+  - {series: 'mknet_health_causes{instance="bad", code="egress-missing", blocks="false"}', values: 1x3}
+  - {series: 'mknet_health_causes{instance="good", code="degraded", blocks="false"}', values: 1x3}
+  alert_rule_test:
+  - alertname: MknetChildOffline
+    eval_time: 3m
+    exp_alerts:
+    - exp_labels: {instance: bad}
+      exp_annotations: {summary: "A child has no network. mknetd doctor names it."}
+  - alertname: MknetNoUplink
+    eval_time: 3m
+    exp_alerts:
+    - exp_labels: {instance: bad, code: egress-missing, blocks: "false"}
+      exp_annotations: {summary: "The host has no uplink, so no endpoint reaches other machines."}
+- interval: 1m
+  input_series:
   - {series: 'mknet_resolver_up_bool{instance="bad"}', values: 0x5}
   - {series: 'mknet_resolver_up_bool{instance="unused"}', values: 0x5}
   - {series: 'mknet_resolver_up_bool{instance="restarted"}', values: 1 1 1 0 1}

@@ -13,6 +13,7 @@ import (
 
 	"sigs.k8s.io/json"
 
+	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -45,6 +46,8 @@ type Call struct {
 	Method string
 	// Queue is the TUN queue of a successful ATTACH. Send it with the reply, and close it.
 	Queue *os.File
+	// Name is that of the endpoint, for the log. It is empty if the call has found none.
+	Name string
 
 	method  method
 	id      string
@@ -108,6 +111,9 @@ func decode(text []byte, v any) error {
 func (c *Call) Do(ctx context.Context, creator Creator, e Engine, peer endpoint.Process) error {
 	c.creator = creator
 	c.engine, c.peer = e, peer
+	known, _ := e.Find(api.Selector{Generation: c.in.Generation}) // now, because a RELEASE leaves no record
+	known.ContainerID = cmp.Or(known.ContainerID, c.in.ContainerID)
+	c.Name = records.Name(known)
 	return c.method.do(c, ctx)
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 
+	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -193,6 +194,7 @@ func (c *Call) createRequest() api.CreateRequest {
 // answer includes the counters, because a restarted runtime must continue them.
 func (c *Call) answer(ctx context.Context, ep endpoint.Endpoint) {
 	last, _ := c.engine.Counters(ctx, ep.Generation) // zero before the first report
+	c.Name = records.Name(ep)
 	c.out = toWire(ep, last.Counters, c.in.Netns)
 	if c.method.attachment { // plugin and runtime may know one endpoint by different names
 		c.out.Network, c.out.ContainerID, c.out.IfName = c.in.Network, c.in.ContainerID, c.in.IfName

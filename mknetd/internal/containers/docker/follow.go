@@ -22,7 +22,7 @@ func (s *Protocol) Follow(ctx context.Context) {
 		known, err := dockerContainers(ctx, id)
 		for _, m := range all {
 			if err := s.confirm(ctx, m, known[m.ID], err); err != nil && ctx.Err() == nil {
-				s.Log.Warn("cannot follow dockerd", "endpoint", m.String(), "err", err)
+				s.Log.Warn("cannot follow dockerd", "endpoint", m.String(), "err", err, "name", m.Name)
 			}
 		}
 	}

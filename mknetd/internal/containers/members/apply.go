@@ -46,7 +46,8 @@ func (k *Keeper) applyLocked(ctx context.Context, path string) error {
 	}
 	warnings := want.Rights[len(all)-1].Warnings
 	if len(warnings) > 0 && !slices.Equal(warnings, c.warnings) {
-		k.log.Warn("option allow of a container may mislead", "endpoint", all[0].String(), "warnings", warnings)
+		k.log.Warn("option allow of a container may mislead", "endpoint", all[0].String(), "warnings", warnings,
+			"name", all[0].Name)
 	}
 	c.warnings = warnings
 	if o.IsOld() && err == nil { // the records have its changes now

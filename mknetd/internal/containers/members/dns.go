@@ -30,7 +30,7 @@ func (k *Keeper) startRelay(path string, c *container) (err error) {
 		c.names.SetWay(way)
 		return nil
 	}
-	c.names, err = dockerdns.Start(path, &c.siblings, k.dnsServers, way, k.log)
+	c.names, err = dockerdns.Start(path, &c.siblings, k.dnsServers, way, k.log.With("name", k.nameLocked(path)))
 	return err
 }
 

@@ -70,7 +70,7 @@ func CheckOptions(
 		return err
 	}
 	for _, warning := range warnings {
-		log.Warn("option allow may mislead", "warning", warning)
+		log.Warn("option allow may mislead", "warning", warning, "name", m.Name)
 	}
 	return nodepolicy.RefuseHost(entries.Rules, gateways...)
 }

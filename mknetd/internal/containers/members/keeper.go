@@ -142,3 +142,11 @@ func (k *Keeper) membersLocked(netns string) (all []*wanted.Member) {
 	slices.SortFunc(all, func(a, b *wanted.Member) int { return cmp.Compare(a.IfName, b.IfName) })
 	return all
 }
+
+// nameLocked returns the name of the container in a namespace, for the log.
+func (k *Keeper) nameLocked(netns string) string {
+	if all := k.membersLocked(netns); len(all) > 0 {
+		return all[0].Name
+	}
+	return ""
+}

@@ -16,6 +16,7 @@ import (
 	"mknet/internal/traits"
 	"mknet/mknetd/internal/containers/wanted"
 	"mknet/mknetd/internal/policy/enforcer"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )
@@ -121,7 +122,7 @@ func (k *Keeper) openPorts(ctx context.Context, m *wanted.Member) error {
 	if traits.Of(ep).HoldsPorts {
 		err = k.holdPorts(m, ep)
 	} else if slices.ContainsFunc(m.Ports, func(p published.Port) bool { return p.Address() == netip.IPv6Loopback() }) {
-		k.log.Warn("in podman no port answers at [::1]: publish it on 127.0.0.1", "endpoint", m.String())
+		k.log.Warn("in podman no port answers at [::1]: publish it on 127.0.0.1", "endpoint", m.String(), "name", m.Name)
 	}
 	if err != nil {
 		return err
@@ -201,7 +202,8 @@ func (k *Keeper) holdPort(proxy *loopback.Proxy, p published.Port, ep endpoint.E
 	// Release 0.5 has left the port of IPv6 to other servers, and such a container must still start.
 	err = listen(p.Protocol+"4", address, to)
 	if err == nil {
-		k.log.Warn("a port is published only in IPv4, because another server has it in IPv6", "port", p.String())
+		k.log.Warn("a port is published only in IPv4, because another server has it in IPv6",
+			"port", p.String(), "name", records.Name(ep))
 	}
 	return err
 }

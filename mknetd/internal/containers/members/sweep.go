@@ -48,7 +48,8 @@ func (k *Keeper) Sweep(ctx context.Context) {
 		k.mu.Lock()
 		if err != nil && ctx.Err() == nil && c.logged != err.Error() {
 			c.logged = err.Error()
-			k.log.Warn("a container's network is not complete, trying again", "netns", path, "err", err)
+			k.log.Warn("a container's network is not complete, trying again",
+				"netns", path, "err", err, "name", k.nameLocked(path))
 		}
 		k.mu.Unlock()
 	}
@@ -69,7 +70,8 @@ func (k *Keeper) sweepLocked(ctx context.Context) {
 			continue
 		}
 		if err := k.forgetLocked(ctx, id); err != nil && ctx.Err() == nil {
-			k.log.Warn("cannot remove the network of an ended container, trying again", "endpoint", m.String(), "err", err)
+			k.log.Warn("cannot remove the network of an ended container, trying again", "endpoint", m.String(), "err", err,
+				"name", m.Name)
 		}
 	}
 }

@@ -48,7 +48,7 @@ func (s *Store) LoadOverride(all []*wanted.Member) (o wanted.Override) {
 	err := s.Load(OverrideFile(all), &o)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		s.log.Warn("the stored policy of a container is damaged, so it starts closed until `mknetd policy remove`",
-			"endpoint", all[0].String(), "err", err)
+			"endpoint", all[0].String(), "err", err, "name", all[0].Name)
 		return wanted.Override{Edits: map[string]lists.Edits{"": {Part: wanted.ClosedPart, Replaces: true}}}
 	}
 	return o

@@ -68,6 +68,7 @@ type Config struct {
 	Ports     int                   // of a protocol, that NAT can use towards one server
 	Endpoints func() [][]netip.Addr // the addresses of each current endpoint, IPv4 first
 	Log       *slog.Logger
+	Name      func(netip.Addr) string // of an endpoint, for the log
 
 	// Records lets Run rest without endpoints.
 	Records interface {
@@ -144,7 +145,8 @@ func (k *Keeper) sweep(ctx context.Context, cfg Config, size int) (headroom int,
 	}
 	for _, r := range now.Restrictions {
 		if r.Active && !slices.ContainsFunc(was.Restrictions, func(old Restriction) bool { return old.Claim == r.Claim && old.Active }) {
-			cfg.Log.Warn("an endpoint is beyond its share", "address", r.Endpoint, "of", r.Resource.String(), "flood", r.Flood)
+			cfg.Log.Warn("an endpoint is beyond its share",
+				"address", r.Endpoint, "of", r.Resource.String(), "flood", r.Flood, "name", cfg.Name(r.Endpoint))
 		}
 	}
 	return p.headroom, len(p.retire)+len(p.refused) > 0

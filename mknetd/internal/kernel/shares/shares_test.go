@@ -37,6 +37,7 @@ func newLab(t *testing.T) *lab {
 		netlab.Run(t, "iptables", "-t", "nat", "-A", "POSTROUTING", "-p", protocol, "-j", "MASQUERADE", "--to-ports", "10000-10099")
 	}
 	l.cfg = Config{Ports: 100, Endpoints: func() [][]netip.Addr { return slices.Collect(slices.Chunk(addresses, 1)) }, Log: slog.New(slog.DiscardHandler)}
+	l.cfg.Name = netip.Addr.String
 	t.Cleanup(func() { l.brakes.release() })
 	return l
 }

@@ -49,7 +49,7 @@ func Kernel(ctx context.Context, cfg config.Config, st *records.Store, log *slog
 	}
 	for _, ep := range st.List() {
 		if err := trimAlias(ctx, ep); err != nil {
-			log.Warn("endpoint will be degraded", "generation", ep.Generation.String(), "err", err)
+			log.Warn("endpoint will be degraded", "generation", ep.Generation.String(), "err", err, "name", records.Name(ep))
 		}
 	}
 	began := time.Now()

@@ -36,13 +36,25 @@ func Lives(p endpoint.Process) bool {
 }
 
 // IsPaused returns true if a signal such as SIGSTOP has certainly stopped the process.
-func IsPaused(p endpoint.Process) bool {
+func IsPaused(p endpoint.Process) bool { return stateOf(p) == "T" }
+
+// Runs returns true if the process has certainly neither ended nor been paused.
+func Runs(p endpoint.Process) bool {
+	state := stateOf(p)
+	return state == "R" || state == "S" || state == "D"
+}
+
+// stateOf returns the letter of proc_pid_stat(5), or an empty text if it cannot be read.
+func stateOf(p endpoint.Process) string {
 	proc, err := procfs.NewProc(p.PID)
 	if err != nil {
-		return false
+		return ""
 	}
 	stat, err := proc.Stat()
-	return err == nil && stat.Starttime == p.StartTime && stat.State == "T"
+	if err != nil || stat.Starttime != p.StartTime {
+		return ""
+	}
+	return stat.State
 }
 
 // ErrGone means that the process has ended. Another one may have its PID now.
