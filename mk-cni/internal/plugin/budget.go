@@ -6,7 +6,8 @@ import "time"
 // the caller gives up, because a killed ADD leaves an endpoint until GC.
 const (
 	// restartWait is how long each call waits while mknetd restarts, which takes about 4 s.
-	// DEL waits less, because it can be queued.
+	// DEL and the rollback of an ADD wait less, because they can be queued. Each other call
+	// needs a longer budget than this.
 	restartWait = 8 * time.Second
 
 	// AddBudget is mk-cni's whole ADD. mknetd's own limit for a create with its
@@ -21,8 +22,9 @@ const (
 	delCallBudget = 1500 * time.Millisecond
 	queueBudget   = 500 * time.Millisecond // two fsyncs; not enforceable, only allowed for
 
-	// With an IPAM plugin, ADD may take longer by one ADD and one DEL of the plugin, and
-	// every other verb by one call. A DHCP server must answer within ipamAddBudget.
+	// With an IPAM plugin, ADD may take longer by restartWait for the lookup, and by one ADD and
+	// one DEL of the plugin: 23 s. Every other verb may take longer by one call of the plugin.
+	// A DHCP server must answer within ipamAddBudget.
 	ipamAddBudget = 10 * time.Second
 	ipamBudget    = 5 * time.Second
 

@@ -38,7 +38,7 @@ func (c *call) refuseDuplicate() error {
 	if c.ipam.plugin == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, lookupBudget)
+	ctx, cancel := context.WithTimeout(c.ctx, restartWait+lookupBudget)
 	defer cancel()
 	list, err := c.daemon.Endpoints(ctx, api.Filter{Network: c.att.Network, ContainerID: c.att.ContainerID, IfName: c.att.IfName})
 	if err != nil {
