@@ -65,7 +65,7 @@ func (c *call) add() (err error) {
 	}
 	additionBegun.Here()
 
-	c.undo = pending.Abort
+	c.undo = func() error { return c.abort(pending) }
 	made := false
 	defer func() {
 		if !made { // after an error or a panic
@@ -187,8 +187,17 @@ func (c *call) accept(ns *netns, ep endpoint.Endpoint, pending *cache.Pending) (
 	return err
 }
 
-// rollBack undoes a failed ADD.
+// rollBack undoes a failed ADD. It releases the address also if the cache entry must stay.
 func (c *call) rollBack() error { return errors.Join(c.undo(), c.giveBack()) }
+
+// abort releases the address, then restores the cache entry from before the ADD. If the release
+// fails, the entry stays, because GC needs it to find the address.
+func (c *call) abort(pending *cache.Pending) error {
+	if err := c.giveBack(); err != nil {
+		return err
+	}
+	return pending.Abort()
+}
 
 // deleteMade deletes the endpoint that this ADD made, then releases its address. The request
 // names the attachment too, so that a wrong generation in mknetd's answer deletes no other
@@ -207,12 +216,13 @@ func (c *call) deleteMade(g endpoint.Generation, pending *cache.Pending) error {
 		c.log.Warn("rollback is queued", "generation", g, "err", err)
 		err = c.enqueue(g, 0)
 	}
-	released := c.giveBack()
 	if err != nil {
-		return errors.Join(fmt.Errorf("roll back endpoint %s of %s: %w", g, c.att, err), released)
+		return fmt.Errorf("roll back endpoint %s of %s: %w", g, c.att, err)
 	}
 	rolledBack.Here()
 	c.log.Info("endpoint rolled back", "generation", g)
-	// Abort restores the older entry. Forget is for a rollback after Commit.
-	return errors.Join(released, pending.Abort(), pending.Forget(g))
+	if err := c.abort(pending); err != nil {
+		return err
+	}
+	return pending.Forget(g) // for a rollback after Commit
 }

@@ -47,7 +47,7 @@ type call struct {
 	logOut *os.File
 
 	output []byte       // the result, of ADD only
-	undo   func() error // undoes the ADD, except the address of an IPAM plugin
+	undo   func() error // undoes the ADD; call it through rollBack
 }
 
 // begin reads the input. ADD refuses a faulty input before it opens a file or asks mknetd.

@@ -39,6 +39,7 @@ type fakeDaemon struct {
 
 	// A test sets these before it starts the plugin.
 	generation endpoint.Generation      // of the next endpoint; zero: random
+	onCall     func(route string)       // runs before the call takes effect
 	onCreate   func(*endpoint.Endpoint) // changes the answer, after the record was made
 	raw        map[string]string        // call -> body sent as it is, with status 200 or 201
 	fail       map[string]*api.Error    // call -> error
@@ -103,6 +104,9 @@ func (f *fakeDaemon) serve(w http.ResponseWriter, r *http.Request) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if f.onCall != nil {
+		f.onCall(route)
+	}
 	status, out := f.answer(route, r, body)
 	if fail != nil {
 		status, out = fail.Code.HTTPStatus(), fail
