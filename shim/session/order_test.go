@@ -2,10 +2,13 @@ package session
 
 import (
 	"context"
+	"errors"
 	"net"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"mknet/spec/pump"
 )
 
 // lagging is a connection whose writer gets the CPU back only long after the peer has read.
@@ -32,5 +35,26 @@ func TestAgentExpectsTheSecondLaneBeforeItAnswers(t *testing.T) {
 		must(t, err)
 		equal(t, "lanes", len(s.Lanes), 2)
 		must(t, s.Close())
+	})
+}
+
+func TestTokenIsKeptBeforeASessionIsDisplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		results := make(chan error, 2)
+		results <- nil
+		results <- errors.New("the token is used")
+		a, c := pipeAgent(t, func(s *Server, _ *recorder) {
+			creds := Credentials{Identity: testIdentity(t), Token: testToken, SingleUse: true}
+			s.Credentials = func() (Credentials, error) { return creds, nil }
+			s.KeepToken = func(pump.Token) error { return <-results }
+		})
+		defer a.stop(t)
+		c.NextToken = func() (pump.Token, error) { return NewToken(), nil }
+		first, err := c.Open(t.Context(), testOffer())
+		must(t, err)
+		defer first.Close()
+		_, err = c.Open(t.Context(), testOffer())
+		says(t, err, "the token is used")
+		must(t, echo(first.Lanes[0].Conn))
 	})
 }

@@ -48,3 +48,15 @@ func TestRefreshKeepsAnEditedFile(t *testing.T) {
 	files.Refresh()
 	netlab.Contains(t, netlab.Run(t, "cat", path), "192.0.2.1")
 }
+
+func TestRefreshRepeatsAFailedWrite(t *testing.T) {
+	suite.Root(t)
+	dir := t.TempDir()
+	netlab.Run(t, "sh", "-ec", `mount -n -t tmpfs etc "$0"; touch "$0/resolv.conf"; mount -n -o remount,ro "$0"`, dir)
+	t.Cleanup(func() { netlab.Run(t, "umount", "-n", dir) })
+	files := New(dir+"/resolv.conf", false, slog.New(slog.DiscardHandler))
+	files.SetDNS(server("192.0.2.1"))
+	netlab.Run(t, "mount", "-n", "-o", "remount,rw", dir)
+	files.Refresh()
+	netlab.Contains(t, netlab.Run(t, "cat", dir+"/resolv.conf"), "192.0.2.1")
+}

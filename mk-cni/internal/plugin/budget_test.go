@@ -15,7 +15,8 @@ import (
 
 // The verbs run in this process, so that the wait for the missing socket takes no real time.
 func TestEachVerbWaitsForARestart(t *testing.T) {
-	l, p := newLab(t), newPool(t)
+	l := newLab(t)
+	p := newPool(t)
 	prev := withPrev(l.added(l.add()))
 	netlab.Must(t, l.daemon.server.Close())
 	for name, tt := range map[string]struct {

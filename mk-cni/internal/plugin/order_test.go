@@ -61,7 +61,8 @@ var addressLives = map[string]struct {
 func TestOrderOfEntryAddressAndEndpoint(t *testing.T) {
 	for name, life := range addressLives {
 		t.Run(name, func(t *testing.T) {
-			l, p := newLab(t), newPool(t)
+			l := newLab(t)
+			p := newPool(t)
 			steps := recordSteps(l, p)
 			life.play(l, p)
 			want := "GET /v1/endpoints (0), ipam ADD (1), POST /v1/endpoints (1), " + life.lastSteps
@@ -76,7 +77,8 @@ func TestOrderOfEntryAddressAndEndpoint(t *testing.T) {
 func TestGCRepeatsAFailedRelease(t *testing.T) {
 	for name, life := range addressLives {
 		t.Run(name, func(t *testing.T) {
-			l, p := newLab(t), newPool(t)
+			l := newLab(t)
+			p := newPool(t)
 			p.fail("DEL", `{"code":5,"msg":"disk full"}`)
 			netlab.Contains(t, life.play(l, p).stdout, "disk full")
 			p.fail("DEL", "")
@@ -97,11 +99,26 @@ func (l *lab) openCache() *cache.Cache {
 }
 
 func TestAddTakesItsLockFirst(t *testing.T) {
-	l, p := newLab(t), newPool(t)
+	l := newLab(t)
+	p := newPool(t)
 	netlab.Must(t, l.openCache().Lock(l.att()))
 	l.fails(p.with(l.add()), 11)
-	if daemon, ipam := l.daemon.called(), p.called(); len(daemon) != 0 || ipam != "" {
+	daemon := l.daemon.called()
+	ipam := p.called()
+	if len(daemon) != 0 || ipam != "" {
 		t.Errorf("without the lock, ADD has called mknetd with %q and the IPAM plugin with %q", daemon, ipam)
 	}
 	l.unchanged()
+}
+
+func TestEntryOfAnEarlierBootStaysUntilItsRelease(t *testing.T) {
+	l := newLab(t)
+	p := newPool(t)
+	old := l.att()
+	old.ContainerID = "old"
+	_, err := l.openCache().Begin(old, "00000000-0000-4000-8000-000000000000")
+	netlab.Must(t, err)
+	l.ok(p.with(l.add()))
+	l.ok(p.gcAll())
+	netlab.Contains(t, p.called(), "DEL old")
 }

@@ -10,11 +10,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"mknet/internal/watch"
 	"mknet/shim/internal/binding"
 	data "mknet/shim/pump"
+	"mknet/shim/session"
 	"mknet/shim/transport"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
+	"mknet/spec/pump"
 	"mknet/tests/lab/netlab"
 )
 
@@ -55,7 +58,8 @@ func TestShimAnnouncesItselfBeforeItDials(t *testing.T) {
 }
 
 func TestLastReportComesBeforeUnbind(t *testing.T) {
-	d, c := newDaemon(t), newChild(t)
+	d := newDaemon(t)
+	c := newChild(t)
 	c.serve()
 	bound := false
 	figures := &hookedBook{onReport: func(ctx context.Context) {
@@ -96,4 +100,63 @@ func TestShimChecksItsTUNAfterTheDial(t *testing.T) {
 	if _, err := c.open(t.Context(), b); !errors.As(err, new(*data.QueueError)) {
 		t.Errorf("got %v, want a QueueError and no handshake", err)
 	}
+}
+
+func TestOldQueuesCloseBeforeTheNextAttach(t *testing.T) {
+	c, d := newIdle(t)
+	old, err := binding.NewJoiner(d, c.cfg.Request).Join(t.Context())
+	netlab.Must(t, err)
+	c.binding = old
+	d.edit = func(*api.AttachReply) { equal(t, "old queues at ATTACH", len(old.Queues), 0) }
+	netlab.Must(t, c.attachAgain(t.Context()))
+	equal(t, "ATTACHes", d.attached, 2)
+	netlab.Must(t, c.binding.Close())
+}
+
+func TestShimAsksForNoticesAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, d := newTimed()
+		calls := 0
+		c.cfg.Watch = func(ctx context.Context, _ endpoint.Generation, _ func(watch.Notice)) error {
+			calls++
+			if calls == 3 {
+				<-ctx.Done()
+			}
+			return unreachable
+		}
+		stop := c.followDaemon(t.Context(), d.ep.Generation)
+		time.Sleep(time.Minute)
+		stop()
+		equal(t, "connections", calls, 3)
+	})
+}
+
+// refusing is an agent that cannot configure its link.
+type refusing struct{ session.Handler }
+
+func (refusing) Configure(context.Context, pump.LinkConfig) (pump.Ack, error) {
+	return pump.Ack{}, errors.New("no TUN")
+}
+
+func TestProvenTokenIsCommittedBeforeAnySession(t *testing.T) {
+	d := newDaemon(t)
+	c := newChild(t)
+	c.server.Handler = refusing{}
+	c.serve()
+	path := t.TempDir() + "/token"
+	netlab.Must(t, session.CreateTokenFile(path, session.NewToken()))
+	netlab.Must(t, session.CreateTokenFile(path+nextSuffix, testToken))
+	tokens, err := LoadTokens(path)
+	netlab.Must(t, err)
+	s := start(t, d, c, func(cfg *Config) { cfg.Tokens = tokens })
+	netlab.Eventually(t, patience, func() error {
+		if !strings.Contains(s.Status().LastError, "no TUN") {
+			return errors.New("the agent has not refused yet")
+		}
+		return nil
+	})
+	s.stop(t)
+	got, err := session.LoadToken(path)
+	netlab.Must(t, err)
+	equal(t, "token in the file", got, testToken)
 }
