@@ -37,6 +37,7 @@ func (p *Program) commands() *cobra.Command {
 	root.AddCommand(p.serveCommand(), p.namesCommand(), run.Command(p.Output), p.childCommand(),
 		p.endpointsCommand(), p.topCommand(), p.policyCommand(), p.flowsCommand(), p.addressesCommand(),
 		p.traceCommand(), p.doctorCommand(), p.readyCommand(), p.bpfCommand(), p.verifierCommand(), p.configCommand(), p.purgeCommand())
+	root.AddCommand(p.deleteCommand())
 	p.addDeprecated(root)
 	usage.Set(root)
 	addCompletion(root)

@@ -49,6 +49,7 @@ func addCompletion(root *cobra.Command) {
 		"policy revoke": {names},
 		"policy get":    {words("networkacl", "securitygroup", "attachment"), documents(false)},
 		"policy delete": slices.Repeat([]cobra.CompletionFunc{documents(true)}, 100),
+		"delete":        slices.Repeat([]cobra.CompletionFunc{names}, 100),
 		"run":           slices.Repeat([]cobra.CompletionFunc{anyFile}, 100),
 		"child run":     slices.Repeat([]cobra.CompletionFunc{anyFile}, 100),
 		"child initrd":  slices.Repeat([]cobra.CompletionFunc{anyFile}, 100),

@@ -39,7 +39,7 @@ var overview = []struct {
 }{
 	{"Child kernel", []string{"child run", "child initrd", "child check"}},
 	{"Common", []string{"run", "endpoints", "flows", "policy"}},
-	{"Troubleshooting", []string{"doctor", "top", "trace", "addresses", "bpf", "verifier-check"}},
+	{"Troubleshooting", []string{"doctor", "top", "trace", "addresses", "delete", "bpf", "verifier-check"}},
 	{"Service and setup", []string{"serve", "names", "ready", "config", "completion", "purge"}},
 }
 
@@ -48,6 +48,7 @@ var otherWords = map[string][]string{
 	"endpoints":     {"ps", "ls", "list", "inspect", "status"},
 	"doctor":        {"status"},
 	"flows":         {"log", "logs"},
+	"delete":        {"rm", "remove"},
 	"top":           {"stats"},
 	"run":           {"exec"},
 	"serve":         {"start", "daemon"},
