@@ -4,7 +4,6 @@ package cure
 import (
 	"errors"
 	"os"
-	"strings"
 
 	"mknet/mknetd/internal/system/capability"
 	"mknet/spec/client"
@@ -17,7 +16,7 @@ func For(err error) string {
 		return howToStart()
 	}
 	if hasUnit() || inOwnPod() {
-		return InPod("try again, or read its log: journalctl -u mknetd")
+		return "try again, or read its log: " + logCommand("")
 	}
 	return "try again, or read the output of mknetd serve"
 }
@@ -32,9 +31,9 @@ func howToStart() string {
 	}
 	switch {
 	case inOwnPod():
-		return InPod("see why it has ended: journalctl -u mknetd")
+		return "see why it has ended: " + logCommand("")
 	case hasUnit():
-		return "start it: " + asRoot("systemctl start mknetd")
+		return "start it: " + AsRoot("systemctl start mknetd")
 	case inRootsShell():
 		return "start it: " + inBackground("serve") + " " + inBackground("names")
 	}
@@ -56,20 +55,51 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// The commands that InPod replaces.
-const (
-	RestartDaemon  = "systemctl restart mknetd"
-	ReloadResolver = "systemctl reload mknetd-names, or send it SIGHUP"
-)
+const kubectl = "kubectl -n kube-system "
 
-// InPod replaces the commands of systemd, if mknetd runs as a pod.
-func InPod(do string) string {
-	if os.Getenv("KUBERNETES_SERVICE_HOST") == "" {
-		return do
+// RestartDaemon returns the command that restarts mknetd, unless its configuration is wrong. flags are those of its
+// last start.
+func RestartDaemon(flags []string) string {
+	switch {
+	case inOwnPod():
+		return kubectl + "rollout restart daemonset mknet"
+	case hasUnit():
+		return AsRoot(Line(append([]string{program(), "config", "check"}, flags...)), "systemctl restart mknetd")
 	}
-	const logs = "kubectl -n kube-system logs -l app=mknet --prefix"
-	const rollout = "kubectl -n kube-system rollout restart daemonset mknet"
-	return strings.NewReplacer("journalctl -u mknetd", logs,
-		"mknetd config check && "+RestartDaemon, rollout, RestartDaemon, rollout,
-		ReloadResolver, rollout+"-names").Replace(do)
+	return inBackground("serve --takeover", flags...)
+}
+
+// ReloadResolver returns the command that makes the resolver load its program and its configuration again.
+func ReloadResolver(flags []string) string {
+	switch {
+	case inOwnPod():
+		return kubectl + "rollout restart daemonset mknet-names"
+	case hasUnit():
+		return AsRoot("systemctl reload mknetd-names")
+	}
+	return inBackground("names", flags...) // it takes over from the running one
+}
+
+// ReadLog says where mknetd's log is.
+func ReadLog() string {
+	if hasUnit() || inOwnPod() {
+		return "see mknetd's log: " + logCommand("")
+	}
+	return "read the output of mknetd serve"
+}
+
+// ReadResolverLog says where the resolver's log is.
+func ReadResolverLog() string {
+	if hasUnit() || inOwnPod() {
+		return "read its log: " + logCommand("-names")
+	}
+	return "read the output of mknetd names"
+}
+
+// logCommand prints the log of the unit or the pods whose name has this suffix.
+func logCommand(suffix string) string {
+	if inOwnPod() {
+		return kubectl + "logs -l app=mknet" + suffix + " --prefix"
+	}
+	return AsRoot("journalctl -u mknetd" + suffix)
 }

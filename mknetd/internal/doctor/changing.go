@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"mknet/mknetd/internal/cure"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -21,7 +22,8 @@ func checkUnfinished(_ context.Context, n *Input) []Finding {
 	if len(stuck) == 0 {
 		return nil
 	}
-	return one(fmt.Sprintf("an endpoint stays %s: %s", stuck[0].State, more(Name(stuck[0]), len(stuck))), "journalctl -u mknetd says why")
+	return one(fmt.Sprintf("an endpoint stays %s: %s", stuck[0].State, more(Name(stuck[0]), len(stuck))),
+		cure.ReadLog())
 }
 
 // settledDifferences leaves out the differences of ADDs and DELs that are at work: an

@@ -3,10 +3,12 @@ package doctor
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
 	"mknet/internal/offline"
+	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/system/process"
 	"mknet/spec/endpoint"
@@ -18,19 +20,22 @@ const patience = time.Minute
 // childProblem is a reason why a child has no network, with the next step.
 type childProblem struct{ what, do string }
 
+// deleteIt ends the next step of a problem that `mknetd delete` solves.
+const deleteIt = "delete its endpoint"
+
 // Problems of a child with mk-shim, or with a runtime that embeds the shim.
 var (
 	childRebooted = childProblem{
 		"a child kernel has rebooted, so it has no network",
-		"boot it with a new token and a new sandbox generation; mknetd child run does that by itself",
+		"boot it with a new token and a new sandbox generation; mknetd child run does that by itself. Or stop the child and " + deleteIt,
 	}
 	commandExited = childProblem{
 		"the command of a child kernel has exited, so its shim has ended",
-		"stop the child and delete its endpoint, or boot it with a new token and a new sandbox generation",
+		"boot it with a new token and a new sandbox generation, or stop the child and " + deleteIt,
 	}
 	agentStopped = childProblem{
 		"a child kernel does not answer mk-shim, because its mk-agent was stopped",
-		"start mk-agent in the child again; if the child has shut down, end its shim and delete its endpoint",
+		"start mk-agent in the child again; if the child has shut down, end its shim and " + deleteIt,
 	}
 	linkBroken = childProblem{
 		"mk-agent cannot configure the link of a child kernel",
@@ -38,15 +43,16 @@ var (
 	}
 	otherCause = childProblem{
 		"the shim reports that a child kernel has no network",
-		"see mk-shim stats, or the runtime's log",
+		"see the runtime's log",
 	}
 	shimFailed = childProblem{
 		"mk-shim has ended with an error, so a child kernel has no network",
-		"correct that, and have the runtime start the shim again",
+		"correct that, and have the runtime start the shim again. Or stop the child and " + deleteIt,
 	}
 	shimDead = childProblem{
 		"mk-shim has ended, so a child kernel has no network",
-		"have the runtime start mk-shim again; if it ends with code 14, this kernel lacks the multikernel vsock transport",
+		"have the runtime start mk-shim again; if it ends with code 14, this kernel lacks the multikernel vsock transport. " +
+			"Or stop the child and " + deleteIt,
 	}
 	shimHangs = childProblem{
 		"mk-shim does not answer",
@@ -54,7 +60,7 @@ var (
 	}
 	embedderDead = childProblem{
 		"a runtime or the shim inside it has ended, so a child kernel has no network",
-		"have the runtime start its shim again, or stop the child and delete its endpoint",
+		"have the runtime start its shim again, or stop the child and " + deleteIt,
 	}
 	embedderHangs = childProblem{
 		"the shim inside a runtime does not answer",
@@ -62,7 +68,7 @@ var (
 	}
 	agentSilent = childProblem{
 		"a child kernel does not answer mk-shim",
-		"see whether the child and mk-agent in it run; mk-shim stats has the last error",
+		"see whether the child and mk-agent in it run",
 	}
 	notAttached = childProblem{
 		"mk-shim has not attached to its endpoint",
@@ -70,11 +76,11 @@ var (
 	}
 	binderDead = childProblem{
 		"the program that bound a child kernel has ended, and no shim has attached",
-		"start a shim for the same sandbox and generation. For another one, UNBIND first, or delete the endpoint",
+		"start a shim for the same sandbox and generation. For another one, UNBIND first, or " + deleteIt,
 	}
 	notBound = childProblem{
 		"a container got a network for child kernels, and no child uses it",
-		`for ordinary containers set "mode": "veth"`,
+		`for ordinary containers set "mode": "veth". If the container has ended, ` + deleteIt,
 	}
 )
 
@@ -82,7 +88,7 @@ var (
 var (
 	runtimeDead = childProblem{
 		"a runtime has ended without RELEASE, so a child kernel has no network",
-		"delete the container",
+		"delete the container, or " + deleteIt,
 	}
 	runtimeStopped = childProblem{
 		"a runtime has stopped carrying the packets of a child kernel",
@@ -134,9 +140,29 @@ func checkChildren(ctx context.Context, n *Input) (found []Finding) {
 		if reason := statuses[first].Offline.Text; reason != "" {
 			what += ": " + quote.Line(reason)
 		}
-		found = append(found, Finding{What: what, Do: fmt.Sprintf("%s (network %s)", problem.do, ep.Network)})
+		var children []endpoint.Endpoint
+		for _, i := range affected[problem] {
+			children = append(children, n.endpoints[i])
+		}
+		found = append(found, Finding{What: what, Do: n.childAdvice(problem, children)})
 	}
 	return found
+}
+
+// childAdvice adds a command to the problem's next step.
+func (n *Input) childAdvice(problem *childProblem, children []endpoint.Endpoint) string {
+	first := children[0]
+	do := fmt.Sprintf("%s (network %s)", problem.do, first.Network)
+	switch {
+	case strings.HasSuffix(problem.do, deleteIt):
+		if len(children) > 1 {
+			do += fmt.Sprintf(". To delete all %d", len(children))
+		}
+		return do + ": " + n.deleteCommand(children...)
+	case problem == &shimHangs:
+		return do + ": " + cure.AsRoot(fmt.Sprintf("kill -KILL %d", first.Binding.Shim.PID))
+	}
+	return do + ". For the shim's last report: " + n.showCommand(first.Generation)
 }
 
 // problemOf returns nil if the child is online, or may still be starting.

@@ -22,10 +22,10 @@ func checkCluster(ctx context.Context, n *Input) (found []Finding) {
 	}
 	// Probe sends nothing before the node has joined, and only mknetd knows that.
 	n.noteCauses(api.CauseNotJoined)
-	n.noteError(n.daemonErr, runAllChecks)
+	n.noteError(n.daemonErr, n.runAllChecks())
 	outages, err := cluster.Probe(ctx, n.Config.StateDir)
 	if err != nil {
-		return one("packets to other nodes cannot be tried: "+err.Error(), "restart mknetd")
+		return one("packets to other nodes cannot be tried: "+err.Error(), restartDaemon())
 	}
 	for _, o := range outages {
 		found = append(found, Finding{What: o.What, Do: o.Do})
@@ -55,5 +55,6 @@ func checkLoopback(_ context.Context, n *Input) []Finding {
 		n.cannotRun("mk-cni is not in "+strings.Join(n.CNIBinDirs, ", "), "name its directory with --cni-bin-dir")
 		return nil
 	}
-	return one("the CNI plugin loopback is missing, and containerd starts no pod without it", "restart mknet's pod, which installs it, or copy it beside mk-cni")
+	return one("the CNI plugin loopback is missing, and containerd starts no pod without it",
+		"copy it beside mk-cni, or restart mknet's pods, which install it: kubectl -n kube-system rollout restart daemonset mknet")
 }

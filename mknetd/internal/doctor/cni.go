@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/kernel/tc"
 	"mknet/mknetd/internal/quote"
 	"mknet/spec/api"
@@ -67,7 +68,10 @@ func checkCNI(ctx context.Context, n *Input) (found []Finding) {
 			err = json.Unmarshal(text, &w.Plugins[0])
 		}
 		if err != nil {
-			found = append(found, Finding{What: fmt.Sprintf("runtimes cannot use %s: %v", file, err), Do: "correct or remove it"})
+			found = append(found, Finding{
+				What: fmt.Sprintf("runtimes cannot use %s: %v", file, err),
+				Do:   "remove or correct it: " + cure.Edit(file),
+			})
 			continue
 		}
 		if first == nil {
@@ -77,7 +81,11 @@ func checkCNI(ctx context.Context, n *Input) (found []Finding) {
 			continue
 		}
 		if !first.ours() {
-			found = append(found, Finding{What: fmt.Sprintf("containers get network %s of %s: it sorts before %s", first.Name, first.file, file), Do: "rename one of the files, or name the network when you start a container"})
+			found = append(found, Finding{
+				What: fmt.Sprintf("containers get network %s of %s: it sorts before %s", first.Name, first.file, file),
+				Do: "name the network when you start a container, or turn the other one off: " +
+					cure.AsRoot(cure.Line([]string{"mv", "-n", "--", first.file, first.file + ".off"})),
+			})
 		}
 		found = append(found, n.plugins(ctx, w)...)
 	}
@@ -91,10 +99,16 @@ func (n *Input) plugins(ctx context.Context, w network) (found []Finding) {
 	}
 	for i, p := range w.Plugins {
 		if config.IsOurPlugin(p.Type) && i > 0 {
-			found = append(found, Finding{What: "mk-cni must be the first plugin of " + w.file, Do: "move it before " + w.Plugins[0].Type})
+			found = append(found, Finding{
+				What: "mk-cni must be the first plugin of " + w.file,
+				Do:   "move it before " + w.Plugins[0].Type + ": " + cure.Edit(w.file),
+			})
 		}
 		if config.IsOurPlugin(p.Type) && p.Socket != "" && p.Socket != n.Config.Socket {
-			found = append(found, Finding{What: fmt.Sprintf("mk-cni of %s asks %s, and mknetd listens on %s", w.file, p.Socket, n.Config.Socket), Do: "set the same \"socket\" in both"})
+			found = append(found, Finding{
+				What: fmt.Sprintf("mk-cni of %s asks %s, and mknetd listens on %s", w.file, p.Socket, n.Config.Socket),
+				Do:   "set the same \"socket\" in both: " + cure.Edit(w.file),
+			})
 		}
 		found = append(found, n.settings(ctx, w, p)...)
 		for _, name := range []string{p.Type, p.IPAM.Type} {
@@ -103,10 +117,16 @@ func (n *Input) plugins(ctx context.Context, w network) (found []Finding) {
 			}
 			path, lacking := n.installed(name)
 			if lacking != "" {
-				found = append(found, Finding{What: fmt.Sprintf("a runtime that takes its plugins from %s does not find %s, which %s uses", lacking, name, w.file), Do: fmt.Sprintf("ln -s %s %s/", quote.Word(path), quote.Word(lacking))})
+				found = append(found, Finding{
+					What: fmt.Sprintf("a runtime that takes its plugins from %s does not find %s, which %s uses", lacking, name, w.file),
+					Do:   cure.AsRoot(fmt.Sprintf("ln -s %s %s/", quote.Word(path), quote.Word(lacking))),
+				})
 			}
 			if path == "" {
-				found = append(found, Finding{What: fmt.Sprintf("plugin %s of %s is not in %s", name, w.file, strings.Join(n.CNIBinDirs, ", ")), Do: "install it there, for instance: apt install containernetworking-plugins"})
+				found = append(found, Finding{
+					What: fmt.Sprintf("plugin %s of %s is not in %s", name, w.file, strings.Join(n.CNIBinDirs, ", ")),
+					Do:   installAdvice(name),
+				})
 				continue
 			}
 			speaks := versions(ctx, path)
@@ -116,7 +136,7 @@ func (n *Input) plugins(ctx context.Context, w network) (found []Finding) {
 			if speaks != nil && version != "" && !slices.Contains(speaks, version) {
 				found = append(found, Finding{
 					What: fmt.Sprintf("plugin %s does not speak CNI %s, which %s lists", path, version, w.file),
-					Do:   fmt.Sprintf("take %s out of the file, or install a newer %s", version, name),
+					Do:   fmt.Sprintf("install a newer %s, or take %s out of the file: %s", name, version, cure.Edit(w.file)),
 				})
 			}
 		}
@@ -124,11 +144,19 @@ func (n *Input) plugins(ctx context.Context, w network) (found []Finding) {
 	return found
 }
 
+func installAdvice(plugin string) string {
+	if config.IsOurPlugin(plugin) {
+		return "install mknet again, or name the plugin's directory with --cni-bin-dir"
+	}
+	return "install it there. For the standard plugins on Debian: " +
+		cure.AsRoot("apt-get install containernetworking-plugins")
+}
+
 // settings finds keys of a plugin with which an ADD fails.
 func (n *Input) settings(ctx context.Context, w network, p plugin) []Finding {
 	if p.LimitsEgress() {
 		what := "a container with an egress limit does not start: the plugin bandwidth of " + w.file + " needs the place of mknet's eBPF programs"
-		const replace = `remove that plugin, and give mk-cni "capabilities": {"bandwidth": true}`
+		replace := `remove that plugin, and give mk-cni "capabilities": {"bandwidth": true}: ` + cure.Edit(w.file)
 		if !tc.HasTCX() {
 			return one(what+", and this kernel has no tcx", replace)
 		}
@@ -144,9 +172,12 @@ func (n *Input) settings(ctx context.Context, w network, p plugin) []Finding {
 		return found
 	}
 	conf, err := n.client.Config(ctx)
-	n.noteError(err, runAllChecks)
+	n.noteError(err, n.runAllChecks())
 	if err == nil && !slices.ContainsFunc(conf.Pools, func(have api.Pool) bool { return have.Name == p.Pool }) {
-		found = append(found, Finding{What: fmt.Sprintf("mknetd has no pool %q, which %s asks for", p.Pool, w.file), Do: "correct the name, or add the pool to " + n.ConfigAt + " and restart mknetd"})
+		found = append(found, Finding{
+			What: fmt.Sprintf("mknetd has no pool %q, which %s asks for", p.Pool, w.file),
+			Do:   "correct the name, or add the pool to " + n.ConfigAt + " and " + restartDaemon(),
+		})
 	}
 	return found
 }

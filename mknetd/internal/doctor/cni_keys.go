@@ -10,6 +10,7 @@ import (
 
 	"mknet/mk-cni/review"
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/cure"
 )
 
 // cniFiles leaves out backups, which no runtime reads. dir may be a pattern.
@@ -39,15 +40,21 @@ func (n *Input) BadCNIKeys() (found []Finding) {
 
 func badKeys(file string, text []byte) (found []Finding) {
 	if err := config.CheckListPolicy(text); err != nil {
-		found = one(file+" "+err.Error(), "correct it, and start its containers again")
+		found = one(file+" "+err.Error(), "correct it, and start its containers again: "+cure.Edit(file))
 	}
 	for _, entry := range ourEntries(text) {
 		refused, ignored := review.Entry(entry)
 		if len(refused) > 0 {
-			found = append(found, Finding{What: fmt.Sprintf("mk-cni refuses each ADD with %s: %s", file, strings.Join(refused, "; ")), Do: "correct the file"})
+			found = append(found, Finding{
+				What: fmt.Sprintf("mk-cni refuses each ADD with %s: %s", file, strings.Join(refused, "; ")),
+				Do:   "correct the file: " + cure.Edit(file),
+			})
 		}
 		if len(ignored) > 0 {
-			found = append(found, Finding{What: fmt.Sprintf("%s has keys without effect: %s", file, strings.Join(ignored, "; ")), Do: "correct or remove them; containers start anyway"})
+			found = append(found, Finding{
+				What: fmt.Sprintf("%s has keys without effect: %s", file, strings.Join(ignored, "; ")),
+				Do:   "correct or remove them; containers start anyway: " + cure.Edit(file),
+			})
 		}
 	}
 	return found

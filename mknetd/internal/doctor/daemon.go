@@ -34,7 +34,7 @@ func checkConfig(_ context.Context, n *Input) []Finding {
 		n.noteCauses("store-unwritable")
 		return nil
 	}
-	return one("the configuration is wrong, so mknetd does not start again: "+n.ConfigErr.Error(), "correct "+n.ConfigAt+", then run: mknetd config check")
+	return one("the configuration is wrong, so mknetd does not start again: "+n.ConfigErr.Error(), "correct "+n.ConfigAt+", then run: "+n.mknetd("config", "check"))
 }
 
 // isOnlyAboutTheDisk is true for a fault of stateDir that checkHealth reports with its true cause.
@@ -54,52 +54,19 @@ func checkDaemon(_ context.Context, n *Input) []Finding {
 	return one(n.daemonErr.Error()+". No container can start, running ones go on", cure.For(n.daemonErr))
 }
 
-// remedies are solutions for the causes in GET /v1/daemon/health.
-var remedies = map[string]string{
-	"egress-missing":     "see which interfaces are up, and their routes: ip -br link; ip route",
-	"pool-exhausted":     "delete containers that you do not need, or configure a larger pool",
-	"pod-pool-exhausted": "delete containers that you do not need, or configure a larger pool",
-	"pool-overlap":       "remove that route or address, or configure another pool",
-	"pod-pool-overlap":   "remove that route or address, or configure another pool",
-	"policy-not-applied": "correct the documents in /etc/mknetd/policy.d, or in a cluster with kubectl",
-	"connection-share":   "look where they go: conntrack -L -s ADDRESS; if it needs them, use more server addresses or raise net.netfilter.nf_conntrack_max",
-	"flow-records":       "make room, or correct flows.file; mknetd then writes the records that its history still has",
-	"flow-limit":         "look where they go: mknetd bpf dump policy_conntrack",
-	api.CauseNotJoined:   "see mknetd's log: kubectl -n kube-system logs -l app=mknet --prefix",
-	"iptables-fails":     "install or repair the package iptables; mknetd then goes on by itself",
-	"no-ipv6":            noIPv6Remedy,
-	"ports-lost":         portsLostRemedy,
-	"table-refused":      tableRefusedRemedy,
-	"record-unusable":    "restore the file and restart mknetd, or delete the container",
-	"store-unwritable":   "make room, or mount the file system of /var/lib/mknet writable",
-}
-
-func checkHealth(_ context.Context, n *Input) (found []Finding) {
-	for _, c := range n.health.Causes {
-		if c.Code == "degraded" {
-			continue // checkObjects reports these
-		}
-		do := remedies[c.Code]
-		if do == "" {
-			do = "see mknetd's log: journalctl -u mknetd"
-		}
-		found = append(found, Finding{What: c.Message, Do: do})
-	}
-	return found
-}
-
 func checkDeferred(_ context.Context, n *Input) []Finding {
 	q, err := delqueue.Open(delqueue.DefaultDir, false)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
-		return one("containers cannot be deleted while mknetd is away: "+err.Error(), "make it a folder of root with mode 0700")
+		return one("containers cannot be deleted while mknetd is away: "+err.Error(),
+			"make it a directory of root with mode 0700: "+cure.AsRoot("install -d -o root -m 0700 "+delqueue.DefaultDir))
 	}
 	defer q.Close()
 	items, err := q.List()
 	if err != nil {
-		return one("the queue of deletions cannot be read: "+err.Error(), "ls -l "+delqueue.DefaultDir)
+		return one("the queue of deletions cannot be read: "+err.Error(), cure.AsRoot("ls -l "+delqueue.DefaultDir))
 	}
 	var broken, waiting []string
 	for _, it := range items {
@@ -112,12 +79,20 @@ func checkDeferred(_ context.Context, n *Input) []Finding {
 	}
 	var found []Finding
 	if len(broken) > 0 {
-		found = one("queued deletions cannot be read: "+more(broken[0], len(broken)), "remove them from "+delqueue.DefaultDir)
+		remove := []string{"rm"}
+		for _, file := range broken {
+			remove = append(remove, delqueue.DefaultDir+"/"+file)
+		}
+		found = one("queued deletions cannot be read: "+more(broken[0], len(broken)),
+			"remove them: "+cure.AsRoot(cure.Line(remove)))
 	}
 	if len(waiting) > 0 && n.daemonErr != nil { // a plain doctor leaves the cause to checkDaemon
 		n.failIfNamed("queued deletions wait for mknetd: "+more(waiting[0], len(waiting)), cure.For(n.daemonErr))
 	} else if len(waiting) > 0 {
-		found = append(found, Finding{What: "mknetd does not carry out queued deletions: " + more(waiting[0], len(waiting)), Do: "journalctl -u mknetd says why"})
+		found = append(found, Finding{
+			What: "mknetd does not carry out queued deletions: " + more(waiting[0], len(waiting)),
+			Do:   cure.ReadLog(),
+		})
 	}
 	return found
 }
@@ -131,7 +106,7 @@ func checkObjects(_ context.Context, n *Input) []Finding {
 	}
 	all, err := n.differences()
 	if err != nil {
-		return one("kernel and records cannot be compared: "+err.Error(), "journalctl -u mknetd says why")
+		return one("kernel and records cannot be compared: "+err.Error(), cure.ReadLog())
 	}
 	root := map[endpoint.Generation]string{} // the kind of a fault that causes all others; it comes first
 	for _, d := range all.Differences {
@@ -157,28 +132,37 @@ func checkObjects(_ context.Context, n *Input) []Finding {
 	}
 	when := "at its next audit"
 	if n.Config.AuditInterval == 0 {
-		when = "only if you restart it, because auditInterval is 0"
+		when = "only if you restart it with `" + restartCommand() + "`, because auditInterval is 0"
 	}
 	var found []Finding
 	for _, c := range order {
 		first, count := groups[c][0], len(groups[c])
-		f := Finding{Do: "mknetd repairs it " + when + "; if it comes back, another program removes it: " + first.Inspect}
+		inspect := n.mknetd("doctor", "--check", "objects")
+		if first.Inspect != "" {
+			inspect = cure.AsRoot(first.Inspect)
+		}
+		f := Finding{Do: "mknetd repairs it " + when + "; if it comes back, another program removes it: " + inspect}
 		switch {
 		case c.orphan:
-			f.What, f.Do = fmt.Sprintf("left by an earlier mknetd: %s %s", c.kind, more(first.Object, count)), "restart mknetd, which removes it"
+			f.What = fmt.Sprintf("left by an earlier mknetd: %s %s", c.kind, more(first.Object, count))
+			f.Do = "to remove it, " + restartDaemon()
 		case c.kind == "netns":
 			f.What = "the namespace of a container is gone: " + more(n.name(first.Generation), count)
-			f.Do = "nothing if it ended: mknetd releases its address " + when + ". If it runs, make it again"
+			f.Do = "nothing if it ended: mknetd releases its address " + when + ". If it runs, make it again. " +
+				"To release the address now: " + n.mknetd("delete", first.Generation.Short())
 		case c.kind == "device":
 			f.What = fmt.Sprintf("the borrowed device of %s is not on the host: %s", more(n.name(first.Generation), count), first.Object)
 			f.Do = "if it is in another namespace, move it back: mknetd takes it again. If it was deleted, start the guest again. " +
-				fmt.Sprintf("If it has only lost mknet's name: ip link property add dev %s altname mknet-%s", quote.Word(first.Object), first.Generation)
+				"If it has only lost mknet's name: " +
+				cure.AsRoot(fmt.Sprintf("ip link property add dev %s altname mknet-%s", quote.Word(first.Object), first.Generation))
 		case c.kind == "veth", c.kind == "peer", c.kind == "tun", c.kind == "tap":
 			f.What = fmt.Sprintf("an interface of %s was deleted or changed: %s: %s", more(n.name(first.Generation), count), first.Object, first.Problem)
-			f.Do = "start the container again: mknetd does not repair a device"
+			f.Do = "start the container again, because mknetd does not repair a device. If it has ended, delete its endpoint: " +
+				n.mknetd("delete", first.Generation.Short())
 		case c.kind == links.KindBypass:
 			f.What = fmt.Sprintf("the link %s of another network leads around the policy of %s", first.Object, more(n.name(first.Generation), count))
-			f.Do = "make the container again, with only networks of mknet; `mknetd endpoints` shows each such container as degraded"
+			f.Do = "make the container again, with only networks of mknet. Each such container is listed as degraded: " +
+				n.mknetd("endpoints")
 		case c.kind == "iptables":
 			f.What = "rules of mknet are missing or changed, another program may have flushed iptables: " + more(first.Object, count)
 		default:

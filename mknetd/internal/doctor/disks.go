@@ -9,6 +9,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/cure"
+	"mknet/mknetd/internal/quote"
 	"mknet/spec/delqueue"
 )
 
@@ -24,7 +26,10 @@ func checkDisks(_ context.Context, n *Input) []Finding {
 		return found
 	}
 	if fi, err := os.Lstat(n.Config.Socket); err == nil && fi.Mode().Type() != fs.ModeSocket {
-		found = append(found, Finding{What: "mknetd does not start: " + n.Config.Socket + " is not a socket", Do: "remove it"})
+		found = append(found, Finding{
+			What: "mknetd does not start: " + n.Config.Socket + " is not a socket",
+			Do:   "correct the key socket, or remove it: " + cure.AsRoot("rm -d "+quote.Word(n.Config.Socket)),
+		})
 	}
 	return append(found, unwritable(n.Config.StateDir, "mknetd does not start")...)
 }
@@ -44,5 +49,5 @@ func unwritable(dir, effect string) []Finding {
 	default:
 		return nil
 	}
-	return one(fmt.Sprintf("%s: %s: %v", effect, dir, err), "make room on its file system, or mount it writable")
+	return one(fmt.Sprintf("%s: %s: %v", effect, dir, err), makeRoom(dir))
 }

@@ -17,9 +17,17 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// checkDNS says nothing on a host without children: a pod's runtime writes its resolv.conf.
+// checkDNS checks the DNS servers of children. A pod's runtime writes its resolv.conf.
 func checkDNS(_ context.Context, n *Input) []Finding {
 	return append(missingServers(n), closedServers(n)...)
+}
+
+// dnsUsers returns the endpoints, and outside a cluster the stand-ins. In a cluster, kubelet chooses the servers.
+func (n *Input) dnsUsers() []endpoint.Endpoint {
+	if n.Config.Kubernetes.Enabled() {
+		return n.endpoints
+	}
+	return n.withStandIns()
 }
 
 // closedServers names children whose servers are all behind a link that the firewall closes to
@@ -27,7 +35,7 @@ func checkDNS(_ context.Context, n *Input) []Finding {
 func closedServers(n *Input) []Finding {
 	var cut []endpoint.Endpoint
 	routes := map[string]serverRoute{}
-	for _, ep := range n.endpoints {
+	for _, ep := range n.dnsUsers() {
 		servers := hostdns.Usable(ep.DNS.Nameservers, ep.DualStack())
 		// With podAccess, the server may be a pod or a Service.
 		if !ep.Mode.IsChild() || ep.PodAccess == endpoint.Allow || len(servers) == 0 {
@@ -52,7 +60,9 @@ func closedServers(n *Input) []Finding {
 		for _, server := range hostdns.Usable(ep.DNS.Nameservers, ep.DualStack()) {
 			unknown = cmp.Or(unknown, routes[server].err)
 		}
-		n.noteError(unknown, runAllChecks)
+		if !isStandIn(ep) {
+			n.noteError(unknown, n.runAllChecks())
+		}
 		return unknown != nil
 	})
 	if len(cut) == 0 {
@@ -60,7 +70,7 @@ func closedServers(n *Input) []Finding {
 	}
 	server := hostdns.Usable(cut[0].DNS.Nameservers, cut[0].DualStack())[0]
 	return one(fmt.Sprintf("a child kernel cannot reach its DNS server: %s. %s is behind %s, which is no egress",
-		more(Name(cut[0]), len(cut)), server, routes[server].closedLink), n.serverAdvice(cut[0]))
+		nameAffected(cut, ""), server, routes[server].closedLink), n.serverAdvice(cut[0]))
 }
 
 // serverAdvice says how a child gets other DNS servers.
@@ -68,14 +78,18 @@ func (n *Input) serverAdvice(ep endpoint.Endpoint) string {
 	const reachable = " to an address of this host or of another machine"
 	setKey := "set resolver.nameservers in " + n.ConfigAt + reachable
 	switch {
+	case isStandIn(ep):
+		return "nothing if this host starts no children, or if their CNI network names servers. Otherwise " +
+			setKey + ", and " + restartDaemon()
 	case ep.BaseDNS == nil && len(ep.DNS.Nameservers) > 0:
-		return "set dns.nameservers in its CNI network" + reachable + ", and make the container again"
+		return "set dns.nameservers in its CNI network" + reachable + ", and make the container again: " +
+			n.showCommand(ep.Generation)
 	case hostdns.Base(&ep) == nil:
-		return setKey + ", restart mknetd, and make the container again"
+		return setKey + ". Make the container again after you " + restartDaemon()
 	case ep.Mode.HasNIC():
-		return setKey + ", restart mknetd, and renew the guest's DHCP lease"
+		return setKey + ". Renew the guest's DHCP lease after you " + restartDaemon()
 	}
-	return setKey + ", and restart mknetd: the running child gets the new servers"
+	return setKey + "; the running child gets the new servers if you " + restartDaemon()
 }
 
 // serverRoute says what may keep a child from a DNS server. It is zero if the server is on this host
@@ -103,7 +117,7 @@ func (n *Input) routeTo(server string) serverRoute {
 
 func missingServers(n *Input) []Finding {
 	var without []endpoint.Endpoint
-	for _, ep := range n.endpoints {
+	for _, ep := range n.dnsUsers() {
 		if ep.Mode.IsChild() && len(hostdns.Usable(ep.DNS.Nameservers, ep.DualStack())) == 0 {
 			without = append(without, ep)
 		}
@@ -111,10 +125,12 @@ func missingServers(n *Input) []Finding {
 	if len(without) == 0 {
 		return nil
 	}
-	what := "a child kernel has no DNS server: " + more(Name(without[0]), len(without))
-	if now := hostdns.ForChild(endpoint.DNS{}, n.Config.Resolver, n.Config.ChildPool6.IsValid(), os.DirFS("/")); len(now.Nameservers) > 0 {
+	what := "a child kernel has no DNS server: " + nameAffected(without, "")
+	now := hostdns.ForChild(endpoint.DNS{}, n.Config.Resolver, n.Config.ChildPool6.IsValid(), os.DirFS("/"))
+	if len(now.Nameservers) > 0 && !isStandIn(without[0]) {
 		return one(what, "the host names "+strings.Join(now.Nameservers, ", ")+
-			" now. If the child does not get them within a few seconds, and has no resolv.conf of its own, make its container again")
+			" now. If the child does not get them within a few seconds, and has no resolv.conf of its own, make its container again: "+
+			n.showCommand(without[0].Generation))
 	}
 	return one(what+". This host names none that a child can reach (not loopback; IPv6 only with childPool6)",
 		n.serverAdvice(without[0]))

@@ -5,22 +5,22 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"mknet/mknetd/internal/containers"
 	"mknet/mknetd/internal/containers/docker"
+	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/quote"
 )
 
 func checkDocker(ctx context.Context, n *Input) (found []Finding) {
-	const askEngine = "see why the engine does not answer: docker ps, or podman ps"
+	askEngine := "see why the engine does not answer: " + cure.AsRoot("docker ps") + "; " + cure.AsRoot("podman ps")
 	failed, err := containers.FailedStarts(ctx)
 	n.noteError(err, askEngine)
 	for _, engine := range slices.Sorted(maps.Keys(failed)) {
 		names := failed[engine]
 		found = append(found, Finding{
 			What: "a container could not start while mknetd was down, and stays stopped: " + more(names[0], len(names)),
-			Do:   "when mknetd runs: " + engine + " start " + strings.Join(names, " "),
+			Do:   "when mknetd runs: " + cure.AsRoot(engine+" start "+cure.Line(names)),
 		})
 	}
 	report := containers.ReadReport(ctx, n.Config)
@@ -29,7 +29,7 @@ func checkDocker(ctx context.Context, n *Input) (found []Finding) {
 			What: "a container has several links of release 0.5, so its end after a live restore crashes Docker 28: " +
 				more(names[0], len(names)),
 			Do: "if dockerd has restarted since the container's start, restart dockerd once without live-restore. " +
-				"Otherwise: docker restart " + strings.Join(names, " "),
+				"Otherwise: " + cure.AsRoot("docker restart "+cure.Line(names)),
 		})
 	}
 	ignored, err := docker.IgnoredLists(ctx)
@@ -37,7 +37,8 @@ func checkDocker(ctx context.Context, n *Input) (found []Finding) {
 	for _, name := range ignored {
 		found = append(found, Finding{
 			What: fmt.Sprintf("Docker's network %q has a list, but not the driver mknet, so its containers are not confined", name),
-			Do:   "make the network again with `-d mknet`, or in Compose with `driver: mknet`",
+			Do: "make the network again with `-d mknet`, or in Compose with `driver: mknet`. See its settings: " +
+				cure.AsRoot("docker network inspect "+quote.Word(name)),
 		})
 	}
 	for _, drift := range report.Drifts {
@@ -47,22 +48,22 @@ func checkDocker(ctx context.Context, n *Input) (found []Finding) {
 		}
 		found = append(found, Finding{What: drift.What, Do: do})
 	}
-	return append(found, checkRunning(report)...)
+	return append(found, checkRunning(n, report)...)
 }
 
-func checkRunning(report containers.Report) (found []Finding) {
+func checkRunning(n *Input, report containers.Report) (found []Finding) {
 	for _, name := range slices.Sorted(maps.Keys(report.Unenforced)) {
 		found = append(found, Finding{
 			What: fmt.Sprintf("network %q only %ss, so its containers reach every site", name, report.Unenforced[name]),
-			Do: fmt.Sprintf("read `mknetd policy show --network %s`, then run `mknetd policy enforce --network %[1]s`",
-				quote.Word(name)),
+			Do: fmt.Sprintf("read `%s`, then run `%s`",
+				n.mknetd("policy", "show", "--network", name), n.mknetd("policy", "enforce", "--network", name)),
 		})
 	}
 	for _, name := range slices.Sorted(maps.Keys(report.Lost)) {
 		found = append(found, Finding{
 			What: fmt.Sprintf("container %q has left the network %q and its list, but stays confined",
 				name, report.Lost[name]),
-			Do: "to open the container, restart it; or connect it to a network with a list",
+			Do: "to open the container, restart it; or connect it to a network with a list: " + n.mknetd("endpoints", name),
 		})
 	}
 	for _, name := range slices.Sorted(maps.Keys(report.Unmet)) {

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/config"
-	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/hostvsock"
 	"mknet/mknetd/internal/kernel/links"
@@ -46,6 +45,8 @@ type Input struct {
 	daemonErr error // why mknetd does not answer
 	health    api.Health
 	endpoints []endpoint.Endpoint
+	pools     []pool
+	standIns  []endpoint.Endpoint          // one for each pool
 	egress    func() (links.Uplink, error) // lists all links and routes, so only once
 	egress6   func() (links.Uplink, error)
 	denials   func() []firewall.Denial
@@ -155,7 +156,7 @@ func (n *Input) Run(ctx context.Context, only ...string) ([]Finding, error) {
 			egress, _ = n.egress6() // and checkIPv6 this one
 			names = slices.Concat(names, egress.Names())
 		}
-		return firewall.Denials(ctx, names, n.endpoints, n.asksHost)
+		return firewall.Denials(ctx, n.inFlavour, names, n.withStandIns(), n.asksHost)
 	})
 	n.resolverOrigin = sync.OnceValues(func() (resolver.Origin, error) { return resolver.OriginOf(resolver.ControlSocket(n.Config.Socket)) })
 	n.ask(ctx)
@@ -183,7 +184,6 @@ func (n *Input) Run(ctx context.Context, only ...string) ([]Finding, error) {
 		}
 		for _, f := range n.runCheck(ctx, c.name, c.run) {
 			f.Check = c.name
-			f.Do = cure.InPod(f.Do)
 			found = append(found, f)
 		}
 	}
@@ -199,7 +199,7 @@ func (n *Input) runCheck(ctx context.Context, name string, run func(context.Cont
 	if found := run(ctx, n); len(found) > 0 {
 		return found
 	}
-	n.noteError(ctx.Err(), "run doctor again")
+	n.noteError(ctx.Err(), n.runAgain())
 	return n.obstacle
 }
 
@@ -213,6 +213,9 @@ func (n *Input) ask(ctx context.Context) {
 	}
 	if n.daemonErr == nil {
 		n.endpoints, n.daemonErr = n.client.Endpoints(ctx, api.Filter{})
+	}
+	if n.daemonErr == nil {
+		n.readPools(ctx)
 	}
 }
 

@@ -68,6 +68,9 @@ func healthy(t *testing.T) *lab {
 		})
 	}
 	answer("/v1/daemon/health", func() any { return api.Health{Ready: true, Causes: l.causes} })
+	answer("/v1/daemon/config", func() any {
+		return api.DaemonConfig{ChildPool: l.Config.ChildPool, TransitPool: l.Config.TransitPool}
+	})
 	answer("/v1/differences", func() any { return api.Differences{Differences: l.differ} })
 	answer("/v1/endpoints", func() any { return api.EndpointList{Endpoints: l.eps} })
 	answer("/v1/policy", func() any { return struct{}{} })

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/kernel/nft"
-	"mknet/mknetd/internal/quote"
 	"mknet/spec/endpoint"
 )
 
@@ -15,18 +15,22 @@ import (
 func checkFlowtables(_ context.Context, n *Input) (found []Finding) {
 	all, err := nft.Flowtables()
 	if err != nil && !lacksNFTables(err) {
-		return one("the flowtables cannot be checked: "+err.Error(), "run doctor again")
+		return one("the flowtables cannot be checked: "+err.Error(), n.runAgain())
 	}
 	n.noteError(err, nfTables.fix)
 	for _, f := range all {
-		inside := slices.DeleteFunc(slices.Clone(n.endpoints), func(ep endpoint.Endpoint) bool { return !f.Has(ep.HostLink) })
+		inside := slices.DeleteFunc(n.withStandIns(), func(ep endpoint.Endpoint) bool { return !f.Has(ep.HostLink) })
 		if len(inside) == 0 {
 			continue
 		}
+		list := "nft list flowtables"
+		if nftName.MatchString(f.Table) && nftName.MatchString(f.Name) {
+			list = fmt.Sprintf("nft list flowtable %s %s %s", f.Family, f.Table, f.Name)
+		}
 		found = append(found, Finding{
 			What: fmt.Sprintf("flowtable %s of the nftables table %s has the link of %s, so a change of policy does not end open connections",
-				f.Name, f.Table, more(Name(inside[0])+" ("+inside[0].HostLink+")", len(inside))),
-			Do: fmt.Sprintf("take the links of endpoints out of its devices: nft list flowtable %s %s %s", f.Family, quote.Word(f.Table), quote.Word(f.Name)),
+				f.Name, f.Table, nameAffected(inside, inside[0].HostLink)),
+			Do: "take the links of endpoints out of its devices: " + cure.AsRoot(list),
 		})
 	}
 	return found

@@ -6,18 +6,18 @@ import (
 	"fmt"
 	"slices"
 
+	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/restart"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )
 
-// noIPv6Remedy is for the cause "no-ipv6" in GET /v1/daemon/health.
-const noIPv6Remedy = "mknetd doctor --check kernel,iptables names what is missing. Until then, new dual-stack endpoints do not start"
-
 // dualStack returns true if a key or an endpoint has IPv6. Otherwise doctor leaves IPv6 alone.
 func (n *Input) dualStack() bool {
-	return n.Config.DualStack() || n.Config.Kubernetes.Enabled() && n.Config.Kubernetes.IPv6 || slices.ContainsFunc(n.endpoints, endpoint.Endpoint.DualStack)
+	return n.Config.DualStack() || n.Config.Kubernetes.Enabled() && n.Config.Kubernetes.IPv6 ||
+		slices.ContainsFunc(n.withStandIns(), endpoint.Endpoint.DualStack)
 }
 
 // families returns the families that the node uses.
@@ -33,21 +33,29 @@ func checkIPv6(ctx context.Context, n *Input) []Finding {
 	case !n.dualStack():
 		return nil
 	case !links.HasIPv6() && n.daemonErr == nil:
-		n.cannotRun("the kernel has no IPv6", runAllChecks)
+		n.cannotRun("the kernel has no IPv6", n.runAllChecks())
 		return nil // checkHealth reports it
 	case !links.HasIPv6():
-		return one("the configuration has IPv6, but the kernel has none", "boot it without ipv6.disable=1 and with CONFIG_IPV6, or remove the IPv6 ranges from "+n.ConfigAt)
+		return one("the configuration has IPv6, but the kernel has none", "boot it without ipv6.disable=1 and with CONFIG_IPV6, or remove the IPv6 ranges: "+cure.Edit(n.ConfigAt))
 	case n.sysctl("ipv6/conf/all/disable_ipv6") != 0 && n.sysctl("ipv6/conf/default/disable_ipv6") != 0:
-		return one("IPv6 is disabled on this host, so new dual-stack endpoints do not start", "sysctl -w net.ipv6.conf.all.disable_ipv6=0, or remove the IPv6 ranges from "+n.ConfigAt)
+		return one("IPv6 is disabled on this host, so new dual-stack endpoints do not start",
+			"remove the IPv6 ranges from "+n.ConfigAt+", or enable it: "+
+				cure.AsRoot("sysctl -w net.ipv6.conf.all.disable_ipv6=0"))
 	}
 	if unused := restart.NewIPv6(n.Config); len(unused) > 0 && n.daemonErr == nil {
-		return one(fmt.Sprintf("%s has the range %s, but mknetd was started without it", n.ConfigAt, unused[0]), "systemctl restart mknetd. Only new endpoints get addresses from it")
+		return one(fmt.Sprintf("%s has the range %s, but mknetd was started without it", n.ConfigAt, unused[0]),
+			"new endpoints get addresses from it if you "+restartDaemon())
 	}
-	dual := slices.DeleteFunc(slices.Clone(n.endpoints), func(ep endpoint.Endpoint) bool { return !ep.DualStack() || ep.State != endpoint.Ready })
-	if len(dual) == 0 {
+	users := n.usersOf(endpoint.IPv6)
+	if len(users) == 0 {
 		return nil
 	}
-	return slices.Concat(n.uplink6(), n.replies6(dual), n.oldAgents(ctx, dual), n.openACLs(ctx, dual))
+	found := slices.Concat(n.uplink6(), n.replies6(users))
+	dual := slices.DeleteFunc(users, isStandIn)
+	if len(dual) == 0 {
+		return found
+	}
+	return slices.Concat(found, n.oldAgents(ctx, dual), n.openACLs(ctx, dual))
 }
 
 // uplink6 looks at the way to other machines.
@@ -62,17 +70,18 @@ func (n *Input) uplink6() []Finding {
 		}
 		do := "nothing if you want that. Otherwise give the host an IPv6 address and a default route: ip -6 route"
 		if four, _ := n.egress(); n.sysctl("ipv6/conf/"+four.Name+"/forwarding") != 0 && n.sysctl("ipv6/conf/"+four.Name+"/accept_ra") == 1 {
-			do = fmt.Sprintf("another program has made %s a router, so it ignores advertisements: sysctl -w net/ipv6/conf/%[1]s/accept_ra=2", four.Name)
+			do = fmt.Sprintf("another program has made %s a router, so it ignores advertisements: %s",
+				four.Name, cure.AsRoot("sysctl -w "+quote.Word("net/ipv6/conf/"+four.Name+"/accept_ra=2")))
 		}
 		return one("the host has no IPv6 uplink, so endpoints reach other machines by IPv4 only", do)
 	}
 	if err != nil {
-		return one("the IPv6 routes cannot be read: "+err.Error(), "run mknetd doctor as root")
+		return one("the IPv6 routes cannot be read: "+err.Error(), n.runAgain())
 	}
 	for _, link := range egress.Names() {
 		if hasIPv6(link) && n.sysctl("ipv6/conf/all/forwarding") == 0 && n.sysctl("ipv6/conf/"+link+"/force_forwarding") == 0 {
 			return one("the host does not forward IPv6 from "+link+", so endpoints get no replies",
-				"mknetd turns it on again. If it comes back, look for a program that sets net.ipv6.conf.all.forwarding=0")
+				"mknetd turns it on again. If it comes back, look for a program that sets net.ipv6.conf.all.forwarding=0: "+findForwarding)
 		}
 	}
 	return nil
@@ -95,7 +104,8 @@ func (n *Input) oldAgents(ctx context.Context, dual []endpoint.Endpoint) []Findi
 	if len(without) == 0 {
 		return nil
 	}
-	return one(fmt.Sprintf("a child kernel has IPv4 only: %s: %s", more(Name(without[0]), len(without)), why), "nothing if it needs no IPv6. Otherwise correct that, and start the child again")
+	return one(fmt.Sprintf("a child kernel has IPv4 only: %s: %s", more(Name(without[0]), len(without)), why), "nothing if it needs no IPv6. Otherwise correct that, and start the child again: "+
+		n.showCommand(without[0].Generation))
 }
 
 // openACLs names NetworkACLs of dual-stack endpoints that deny hosts in one family only. They
@@ -103,13 +113,13 @@ func (n *Input) oldAgents(ctx context.Context, dual []endpoint.Endpoint) []Findi
 func (n *Input) openACLs(ctx context.Context, dual []endpoint.Endpoint) (found []Finding) {
 	documents, err := n.client.Policies(ctx, string(policy.KindNetworkACL), "")
 	if !n.hasCause("no-data-path") {
-		n.noteError(err, runAllChecks)
+		n.noteError(err, n.runAllChecks())
 	}
 	if err != nil || len(documents) == 0 { // a node without a data path has no policies
 		return nil
 	}
 	attached, err := n.client.PoliciesByAddress(ctx)
-	n.noteError(err, runAllChecks)
+	n.noteError(err, n.runAllChecks())
 	for _, d := range documents {
 		objects, _ := policy.Parse([]byte(d.Manifest)) // mknetd has accepted it
 		for _, o := range objects {
@@ -117,7 +127,7 @@ func (n *Input) openACLs(ctx context.Context, dual []endpoint.Endpoint) (found [
 			if gaps := policy.FamilyGaps(o); len(gaps) > 0 && len(users) > 0 {
 				found = append(found, Finding{
 					What: fmt.Sprintf("%s can pass a denial in the other family: %s", more(Name(users[0]), len(users)), gaps[0]),
-					Do:   "correct the document: mknetd policy get " + o.Key().String(),
+					Do:   "correct the document: " + n.mknetd("policy", "get", o.Key().String()),
 				})
 			}
 		}

@@ -35,7 +35,8 @@ type feature struct {
 
 // module names options of deploy/kernel.config.
 func module(names string, options ...string) string {
-	return fmt.Sprintf("modprobe %s, or boot a kernel with CONFIG_%s", names, strings.Join(options, " and CONFIG_"))
+	return fmt.Sprintf("run `%s`, or boot a kernel with CONFIG_%s",
+		cure.AsRoot("modprobe "+names), strings.Join(options, " and CONFIG_"))
 }
 
 var (
@@ -186,7 +187,8 @@ func lackingExtensions(ctx context.Context, program string, all []extension) []F
 		return one(program+" refuses a set of rules: "+reason.Error(), iptablesFix)
 	}
 	return one(fmt.Sprintf("%s cannot use %s, so mknetd cannot write its rules: %v", program, strings.Join(names, ", "), reason),
-		module("-a nft_compat "+strings.Join(modules, " ")+" (RHEL has them in kernel-modules-extra)", options...)+", or install iptables again")
+		module("-a nft_compat "+strings.Join(modules, " "), options...)+
+			", or install iptables again. RHEL has the modules in kernel-modules-extra")
 }
 
 func tryExtensions(ctx context.Context, program string, list ...extension) error {

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/cure"
 )
 
 // multikernelDir exists only on a kernel with CONFIG_MULTIKERNEL. Other hosts reach their
@@ -18,14 +20,14 @@ const multikernelDir = "/sys/fs/multikernel"
 func checkMultikernel(_ context.Context, n *Input) []Finding {
 	if _, err := os.Stat(multikernelDir); err != nil {
 		n.cannotRun("this kernel is not Multikernel Linux: "+err.Error(),
-			"boot a kernel with CONFIG_MULTIKERNEL; uname -r names the running one")
+			"boot a kernel with CONFIG_MULTIKERNEL; `uname -r` names the running one")
 		return nil
 	}
 	switch err := probeMultikernel(); {
 	case errors.Is(err, unix.EAFNOSUPPORT), errors.Is(err, unix.ENOPROTOOPT), errors.Is(err, unix.ENODEV):
 		return one(
 			"mk-shim cannot reach child kernels, because the multikernel vsock transport is missing: "+err.Error(),
-			"modprobe mk_transport; if that fails, build the kernel with CONFIG_MULTIKERNEL_VSOCKETS")
+			"run `"+cure.AsRoot("modprobe mk_transport")+"`; if that fails, build the kernel with CONFIG_MULTIKERNEL_VSOCKETS")
 	case err != nil && !errors.Is(err, unix.EOPNOTSUPP):
 		n.cannotRun("try the vsock transport: "+err.Error(), "run doctor on the host: a container may forbid vsock")
 	}

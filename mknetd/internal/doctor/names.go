@@ -19,27 +19,26 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// checkNames says nothing on a node whose policies have no domain names.
+// checkNames reports the problems of the resolver. A node whose policies have no domain names needs none.
 func checkNames(ctx context.Context, n *Input) (found []Finding) {
 	users, err := datapath.WithNames(n.Config.PinDir())
 	n.noteMapError(err)
-	if len(users) == 0 {
+	problems, err := resolver.Problems(resolver.ControlSocket(n.Config.Socket))
+	if len(users) == 0 && len(problems) == 0 {
 		return nil
 	}
 	start := cure.StartResolver()
-	log := "read its log: journalctl --unit mknetd-names"
-	if os.Getenv("KUBERNETES_SERVICE_HOST") != "" {
+	if n.Config.Kubernetes.Enabled() && os.Getenv("KUBERNETES_SERVICE_HOST") != "" {
 		start = "kubectl -n kube-system describe daemonset mknet-names"
-		log = "kubectl -n kube-system logs -l app=mknet-names --prefix"
 	} else if n.Config.Kubernetes.Enabled() && len(n.Config.Names.Servers) == 0 {
-		found = one("the resolver does not know the cluster's DNS Service", "set names.servers in "+n.ConfigAt+" to kubelet's clusterDNS, and reload mknetd-names")
+		found = one("the resolver does not know the cluster's DNS Service",
+			"set names.servers in "+n.ConfigAt+" to kubelet's clusterDNS, and "+n.reloadResolver())
 	}
-	problems, err := resolver.Problems(resolver.ControlSocket(n.Config.Socket))
 	if err != nil {
 		return one(fmt.Sprintf("the resolver does not run, so no domain name opens for %s (%v)", n.nameAll(users), err), start)
 	}
 	for _, p := range problems {
-		f := Finding{What: "the resolver: " + p.Text, Do: log}
+		f := Finding{What: "the resolver: " + p.Text, Do: cure.ReadResolverLog()}
 		if p.Endpoint.IsValid() {
 			if at := slices.IndexFunc(n.endpoints, func(ep endpoint.Endpoint) bool { return ep.IPv6.Address == p.Endpoint }); at >= 0 {
 				p.Endpoint = n.endpoints[at].Address
@@ -51,15 +50,17 @@ func checkNames(ctx context.Context, n *Input) (found []Finding) {
 		}
 		switch {
 		case p.Kind == resolver.Silent:
-			f.Do = "check that this host reaches them, or set names.servers in " + n.ConfigAt
+			f.Do = "check that this host reaches them, or set names.servers in " + n.ConfigAt + " and " + n.reloadResolver()
 		case p.Kind == resolver.Overflow:
-			f.Do = "give these names the same ports, or allow the address by a cidr"
+			f.Do = "give these names the same ports, or allow the address by a cidr: " +
+				n.mknetd("addresses", p.Endpoint.String())
 		case p.Kind == resolver.Unusable:
-			f.Do = "ask the DNS server for this name with dig; fix the server, or set names.servers in " + n.ConfigAt
+			f.Do = "ask the DNS server for this name with dig; fix the server, or set names.servers in " + n.ConfigAt + " and " + n.reloadResolver()
 		case p.Kind == resolver.Clash:
-			f.Do = "let the ClusterNetworkPolicy accept the proxy's address instead of the name, or remove `address`"
+			f.Do = "let the ClusterNetworkPolicy accept the proxy's address instead of the name, or remove `address`: " +
+				n.mknetd("addresses", p.Endpoint.String())
 		case p.Kind == resolver.Full:
-			f.Do = "look at its flows, and narrow its wildcards"
+			f.Do = "look at its flows, and narrow its wildcards: " + n.mknetd("flows", "--summary", p.Endpoint.String())
 		case strings.Contains(p.Text, unix.EPERM.Error()):
 			f.Do = "boot Linux 5.19 or newer: an older one keeps eBPF maps from a process without privileges"
 		}
@@ -70,7 +71,8 @@ func checkNames(ctx context.Context, n *Input) (found []Finding) {
 	if limited = slices.DeleteFunc(limited, func(a netip.Addr) bool { return !slices.Contains(users, a) }); len(limited) > 0 {
 		found = append(found, Finding{
 			What: fmt.Sprintf("DNS queries beyond %d a second were dropped in the last minute: %s", n.Config.Names.Rate, n.nameAll(limited)),
-			Do:   "if it needs so many, raise names.rate in " + n.ConfigAt + ", restart mknetd and reload mknetd-names",
+			Do: "if it needs so many, raise names.rate in " + n.ConfigAt + ", restart mknetd with `" +
+				restartCommand() + "`, and " + n.reloadResolver(),
 		})
 	}
 	return append(found, closedNames(ctx, n)...)
@@ -107,7 +109,8 @@ func closedNames(ctx context.Context, n *Input) []Finding {
 	all := slices.SortedFunc(maps.Keys(refused), netip.Addr.Compare)
 	f := refused[all[0]]
 	return one(fmt.Sprintf("in the last minute, %s could not connect to a listed name: %s has the private address %s", n.nameAll(all), f.Name, f.Peer),
-		"if the endpoint should reach it, add `private: true` beside the rule's domain")
+		"if the endpoint should reach it, add `private: true` beside the rule's domain. This shows its policies: "+
+			n.showCommand(f.Generation))
 }
 
 // nameAll names the endpoint with the lowest of the addresses, and counts the others.

@@ -13,7 +13,6 @@ import (
 	"mknet/mknetd/internal/kernel/datapath/table"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/nft"
-	"mknet/mknetd/internal/quote"
 	"mknet/spec/endpoint"
 )
 
@@ -30,24 +29,26 @@ type need struct {
 func checkNFTables(_ context.Context, n *Input) (found []Finding) {
 	named, err := datapath.WithNames(n.Config.PinDir())
 	n.noteMapError(err)
+	_, noResolver := n.resolverOrigin()
 	for _, need := range []need{
 		{
 			nft.Prerouting,
 			nft.Packet{Protocol: unix.IPPROTO_TCP},
 			func(endpoint.Endpoint, endpoint.Family) bool { return true },
-			"all connections of %s", "accept packets from its pool",
+			"all connections of %s", "accept packets from endpoints",
 		},
 		{
 			nft.Forward,
 			nft.Packet{Protocol: unix.IPPROTO_TCP},
 			func(endpoint.Endpoint, endpoint.Family) bool { return true },
-			"all connections of %s to other machines", "accept packets from and to its pool",
+			"all connections of %s to other machines", "accept packets from endpoints and their replies",
 		},
 		{
 			nft.Input,
 			nft.Packet{Protocol: unix.IPPROTO_UDP, Port: table.ResolverPort, DNAT: true},
 			func(ep endpoint.Endpoint, f endpoint.Family) bool {
-				return slices.Contains(named, ep.Address) && (f == endpoint.IPv4 || slices.ContainsFunc(ep.DNS.Nameservers, isIPv6))
+				hasNames := slices.Contains(named, ep.Address) || (isStandIn(ep) && noResolver == nil)
+				return hasNames && (f == endpoint.IPv4 || slices.ContainsFunc(ep.DNS.Nameservers, isIPv6))
 			},
 			"the DNS queries of %s to mknet's resolver", fmt.Sprintf("accept UDP and TCP port %d", table.ResolverPort),
 		},
@@ -57,7 +58,7 @@ func checkNFTables(_ context.Context, n *Input) (found []Finding) {
 			func(ep endpoint.Endpoint, f endpoint.Family) bool {
 				return !slices.Contains(named, ep.Address) && n.asksHost(ep, f)
 			},
-			"the DNS queries of %s to this host", "accept UDP and TCP port 53 from its pool",
+			"the DNS queries of %s to this host", "accept UDP and TCP port 53 from endpoints",
 		},
 	} {
 		for _, f := range n.families() {
@@ -77,25 +78,27 @@ func isIPv6(address string) bool { return strings.Contains(address, ":") }
 func (n *Input) refusals(need need, f endpoint.Family) (found []Finding) {
 	socket, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return one("the nftables chains cannot be checked: "+err.Error(), "run doctor again")
+		return one("the nftables chains cannot be checked: "+err.Error(), n.runAgain())
 	}
 	defer unix.Close(socket)
 	var senders []endpoint.Endpoint
 	var packets []nft.Packet
-	for _, ep := range n.endpoints {
+	for _, ep := range n.withStandIns() {
 		if ep.IP(f).IsZero() || !need.has(ep, f) {
 			continue
 		}
-		// By netlink the kernel would search the IDs of all namespaces for each veth.
-		if req, err := unix.NewIfreq(ep.HostLink); err == nil && unix.IoctlIfreq(socket, unix.SIOCGIFINDEX, req) == nil { // checkObjects reports a missing link
-			p := need.packet
-			p.Link, p.LinkIndex, p.Source = ep.HostLink, int(req.Uint32()), ep.IP(f).Address
-			senders, packets = append(senders, ep), append(packets, p)
+		p := need.packet
+		p.Link = ep.HostLink
+		p.LinkIndex = linkIndex(socket, ep.HostLink)
+		p.Source = ep.IP(f).Address
+		if p.LinkIndex != 0 || isStandIn(ep) { // checkObjects reports a missing link
+			senders = append(senders, ep)
+			packets = append(packets, p)
 		}
 	}
 	refusals, err := nft.Refusals(need.hook, packets)
 	if err != nil && !lacksNFTables(err) {
-		return one("the nftables chains cannot be checked: "+err.Error(), "run doctor again")
+		return one("the nftables chains cannot be checked: "+err.Error(), n.runAgain())
 	}
 	n.noteError(err, nfTables.fix)
 	for _, r := range refusals {
@@ -103,16 +106,35 @@ func (n *Input) refusals(need need, f endpoint.Family) (found []Finding) {
 		if r.Family == nft.FamilyName(f) && r.Table == "filter" && n.denied(first, f) {
 			continue // checkDenials names the rule
 		}
+		var refused []endpoint.Endpoint
+		for _, i := range r.Packets {
+			refused = append(refused, senders[i])
+		}
+		traffic := fmt.Sprintf(need.what, nameAffected(refused, first.IP(f).Address.String()))
 		found = append(found, Finding{
-			What: fmt.Sprintf("chain %s of the nftables table %s refuses ", r.Chain, r.Table) + fmt.Sprintf(need.what, more(Name(first)+" ("+first.IP(f).Address.String()+")", len(r.Packets))),
-			Do:   fmt.Sprintf("nothing if you want that. Otherwise %s there: nft list chain %s %s %s", need.cure, r.Family, quote.Word(r.Table), quote.Word(r.Chain)),
+			What: fmt.Sprintf("chain %s of the nftables table %s refuses %s", r.Chain, r.Table, traffic),
+			Do:   need.advice(r, n.prefixesOf(refused, f)),
 		})
 	}
 	return found
 }
 
+// linkIndex returns the index of a link, or 0. By netlink the kernel would search the IDs of all namespaces for
+// each veth.
+func linkIndex(socket int, name string) int {
+	req, err := unix.NewIfreq(name)
+	if err != nil {
+		return 0
+	}
+	if err := unix.IoctlIfreq(socket, unix.SIOCGIFINDEX, req); err != nil {
+		return 0
+	}
+	return int(req.Uint32())
+}
+
 func (n *Input) denied(ep endpoint.Endpoint, f endpoint.Family) bool {
 	return slices.ContainsFunc(n.denials(), func(d firewall.Denial) bool {
-		return d.Program == firewall.Command(f) && slices.ContainsFunc(d.Endpoints, func(other endpoint.Endpoint) bool { return other.Generation == ep.Generation })
+		return d.Program == n.inFlavour(firewall.Command(f)) &&
+			slices.ContainsFunc(d.Endpoints, func(other endpoint.Endpoint) bool { return other.Generation == ep.Generation })
 	})
 }

@@ -14,11 +14,12 @@ import (
 	"strings"
 	"time"
 
+	"mknet/internal/lazyre"
 	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/firewall"
-	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/quote"
 	"mknet/spec/endpoint"
 )
 
@@ -36,20 +37,21 @@ func checkConntrack(_ context.Context, n *Input) []Finding {
 	if limit == 0 || count*10 < limit*9 {
 		return nil
 	}
-	return one(fmt.Sprintf("connection tracking is full, so new connections fail: %d of %d", count, limit), fmt.Sprintf("sysctl -w net.netfilter.nf_conntrack_max=%d", 2*limit))
+	return one(fmt.Sprintf("connection tracking is full, so new connections fail: %d of %d", count, limit),
+		cure.AsRoot(fmt.Sprintf("sysctl -w net.netfilter.nf_conntrack_max=%d", 2*limit)))
 }
 
 func checkConnections(_ context.Context, n *Input) (found []Finding) {
 	count, err := conntrack.Count()
 	if err != nil {
-		return one(err.Error(), "run mknetd doctor as root")
+		return one(err.Error(), n.runAgain())
 	}
 	for _, ep := range n.endpoints {
 		for _, a := range ep.Addresses() { // the limit holds for each family
 			if limit := n.Config.ConnectionLimit; limit > 0 && count[a] >= limit {
 				found = append(found, Finding{
 					What: fmt.Sprintf("%s has reached its connection limit, so new ones fail: %d", Name(ep), count[a]),
-					Do:   fmt.Sprintf("look where they go: conntrack -L -s %s; or set a larger connectionLimit", a),
+					Do:   "set a larger connectionLimit, or look where they go: " + cure.AsRoot("conntrack -L -s "+a.String()),
 				})
 			}
 		}
@@ -71,14 +73,14 @@ func (n *Input) fragmentFindings(f endpoint.Family, memory, filter string) (foun
 		return nil // checkHealth reports a missing data path
 	}
 	if err != nil {
-		return one(err.Error(), "run mknetd doctor as root")
+		return one(err.Error(), n.runAgain())
 	}
 	free := int64(n.sysctl(memory)) - used[datapath.Unknown]
 	for _, ep := range n.endpoints {
 		if own := used[ep.Address]; own > 0 && own > free-datapath.LargestDatagram {
 			found = append(found, Finding{
 				What: fmt.Sprintf("%s has used up its share of the memory for fragments, so its large datagrams are lost", Name(ep)),
-				Do:   "look at the fragments that it sends: tcpdump -ni " + ep.HostLink + " '" + filter + "'",
+				Do:   "look at the fragments that it sends: " + cure.AsRoot("tcpdump -ni "+ep.HostLink+" "+quote.Word(filter)),
 			})
 		}
 	}
@@ -90,12 +92,13 @@ func checkNeighbours(_ context.Context, n *Input) (found []Finding) {
 	for _, f := range n.families() {
 		dropped, err := datapath.ScansDropped(n.Config.PinDir(), f)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // checkHealth reports a missing data path
-			return one(err.Error(), "run mknetd doctor as root")
+			return one(err.Error(), n.runAgain())
 		}
 		n.noteMapError(err)
 		do := "let it send more slowly"
 		if sysctl, size := datapath.NeighbourTable(f); size > 0 && size < datapath.LargestNeighbourTable {
-			do += fmt.Sprintf(", or enlarge the table: sysctl -w %s=%d && systemctl restart mknetd", sysctl, 4*size)
+			enlarge := cure.AsRoot(fmt.Sprintf("sysctl -w %s=%d", sysctl, 4*size))
+			do += ", or enlarge the table: " + enlarge + " && " + restartCommand()
 		}
 		for _, ep := range n.endpoints {
 			// An earlier endpoint may have had the address.
@@ -122,6 +125,9 @@ func (n *Input) inFlavour(command string) string {
 	return cmp.Or(strings.Replace(n.Config.IPTables(), "iptables", command, 1), command)
 }
 
+// dropsForwarded matches the output of iptables-save if filter FORWARD has the policy DROP.
+var dropsForwarded = lazyre.New(`\*filter\n(:.*\n)*:FORWARD DROP`)
+
 // flavours checks the programs of iptables or of ip6tables.
 func (n *Input) flavours(ctx context.Context, command string) (found []Finding) {
 	program := n.inFlavour(command)
@@ -143,36 +149,24 @@ func (n *Input) flavours(ctx context.Context, command string) (found []Finding) 
 	}
 	out, err := exec.CommandContext(ctx, other+"-save").Output() // a host may have only one flavour
 	if err != nil && nft && !errors.Is(err, exec.ErrNotFound) {
-		n.cannotRun("the kernel has legacy tables: "+err.Error(), "see why "+other+"-save fails")
+		n.cannotRun("the kernel has legacy tables: "+err.Error(), "see why it fails: "+cure.AsRoot(other+"-save"))
 	}
 	switch rules := strings.Count(string(out), "\n-A "); {
 	case strings.Contains(string(out), "\n-A MKNET-"):
 		found = append(found, Finding{
 			What: other + " has rules of an earlier mknetd. They still affect packets, but follow no change",
-			Do:   "restart the node. Or delete all endpoints, stop mknetd, and run: mknetd purge",
+			Do:   "restart the node. Or delete all endpoints, stop mknetd, and run: " + n.mknetd("purge"),
 		})
 	case nft && rules > 0:
-		found = append(found, Finding{What: fmt.Sprintf("%d rules of %s also affect packets", rules, other), Do: "look: " + other + "-save; move them to " + command})
-	}
-	return found
-}
-
-// checkPools finds address conflicts that stop mknetd from starting. A running mknetd
-// reports them itself.
-func checkPools(_ context.Context, n *Input) (found []Finding) {
-	if n.daemonErr == nil {
-		n.noteCauses("pool-overlap", "pod-pool-overlap")
-		return nil
-	}
-	overlaps, err := links.New().Overlaps(n.Config.Ranges())
-	if err != nil {
-		return one("routes cannot be read: "+err.Error(), "run mknetd doctor as root")
-	}
-	for _, o := range overlaps {
-		if o.ByDefaults { // the first child gets an error with the cure
-			continue
-		}
-		found = append(found, Finding{What: o.String(), Do: remedies["pool-overlap"]})
+		found = append(found, Finding{
+			What: fmt.Sprintf("%d rules of %s also affect packets", rules, other),
+			Do:   "move them to " + program + ": " + cure.AsRoot(other+"-save"),
+		})
+	case nft && dropsForwarded.MatchString(string(out)):
+		found = append(found, Finding{
+			What: "the policy DROP in the chain FORWARD of " + other + " refuses all connections of endpoints to other machines",
+			Do:   "set that policy with " + program + " instead, and then: " + cure.AsRoot(other+" -P FORWARD ACCEPT"),
+		})
 	}
 	return found
 }

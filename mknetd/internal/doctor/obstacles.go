@@ -12,13 +12,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Next steps for obstacles.
-const (
-	runAllChecks  = "run mknetd doctor without --check, which may name the cause"
-	runBesideMaps = "run doctor as root beside mknetd, with the same configuration; " +
-		"mknetd doctor --check health says if the eBPF programs are missing"
-)
-
 // needConfig are the checks that would judge the defaults if the configuration does not load.
 var needConfig = []string{
 	"upgrade", "restart", "kernel", "connections", "fragments", "neighbours", "iptables", "denials", "nftables",
@@ -62,14 +55,15 @@ func (n *Input) noteError(err error, do string) {
 // noteMapError records an eBPF map that cannot be read. A host without endpoints needs no maps.
 func (n *Input) noteMapError(err error) {
 	if len(n.endpoints) > 0 || !errors.Is(err, fs.ErrNotExist) {
-		n.noteError(err, runBesideMaps)
+		n.noteError(err, "run doctor as root beside mknetd, with the same configuration. "+
+			"See if the eBPF programs are missing: "+n.mknetd("doctor", "--check", "health"))
 	}
 }
 
 // noteSilence records a server that runs, but does not answer on its socket.
 func (n *Input) noteSilence(err error) {
 	if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ECONNREFUSED) {
-		n.noteError(err, runAllChecks)
+		n.noteError(err, n.runAllChecks())
 	}
 }
 
@@ -77,7 +71,7 @@ func (n *Input) noteSilence(err error) {
 func (n *Input) noteCauses(codes ...string) {
 	for _, c := range n.health.Causes {
 		if slices.Contains(codes, c.Code) {
-			n.failIfNamed(c.Message, remedies[c.Code])
+			n.failIfNamed(c.Message, n.remedy(c))
 		}
 	}
 }

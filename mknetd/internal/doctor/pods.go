@@ -33,7 +33,8 @@ func checkPods(ctx context.Context, n *Input) (found []Finding) {
 	for _, fault := range faults {
 		found = append(found, Finding{
 			What: "the interface inside a pod " + fault + ": " + more(Name(cut[fault][0]), len(cut[fault])),
-			Do:   "nothing if its owner wants that. Otherwise start the container again: mknetd repairs only the host's side",
+			Do: "nothing if its owner wants that. Otherwise start the container again, because mknetd repairs only the host's side: " +
+				n.showCommand(cut[fault][0].Generation),
 		})
 	}
 	return found
@@ -48,7 +49,7 @@ func (n *Input) insideFault(ep endpoint.Endpoint) string {
 	ns, err := netns.Open(ep.Namespace.Path)
 	if err != nil {
 		if !errors.Is(err, os.ErrNotExist) && !errors.Is(err, netns.ErrNotNamespace) {
-			n.noteError(err, runAllChecks)
+			n.noteError(err, n.runAllChecks())
 		}
 		return ""
 	}

@@ -26,7 +26,7 @@ func checkRouted(_ context.Context, n *Input) []Finding {
 		refused, err := nft.Sources(f, table.Name)
 		// Without the set, no rule refuses a client. The library keeps only the text of the errno.
 		if err != nil && !strings.Contains(err.Error(), unix.ENOENT.Error()) {
-			n.noteError(err, runAllChecks)
+			n.noteError(err, n.runAllChecks())
 		}
 		clients = append(clients, refused...)
 	}
@@ -40,6 +40,7 @@ func checkRouted(_ context.Context, n *Input) []Finding {
 	return one(
 		fmt.Sprintf("in the last %.0f minutes, connections to the addresses of pods were refused from %s, because routedFrom does not list them",
 			nft.SourceTime.Minutes(), more(strings.Join(names, ", "), len(clients)-len(names)+1)),
-		fmt.Sprintf("to admit them, add their networks to routedFrom in %s, such as `routedFrom: [%s]`, and restart mknetd. "+
-			"To admit no network without this note, write `routedFrom: []`", n.ConfigAt, netip.PrefixFrom(clients[0], clients[0].BitLen())))
+		fmt.Sprintf("to admit them, add their networks to routedFrom in %s, such as `routedFrom: [%s]`. "+
+			"To admit no network without this note, write `routedFrom: []`. Then %s",
+			n.ConfigAt, netip.PrefixFrom(clients[0], clients[0].BitLen()), restartDaemon()))
 }

@@ -4,12 +4,15 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/cure"
+	"mknet/mknetd/internal/quote"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -29,7 +32,7 @@ func checkRoutes(_ context.Context, n *Input) (found []Finding) {
 		if f == endpoint.IPv6 {
 			far = anyHost6
 		}
-		users := slices.DeleteFunc(slices.Clone(n.endpoints), func(ep endpoint.Endpoint) bool { return ep.IP(f).IsZero() || ep.State != endpoint.Ready })
+		users := n.usersOf(f)
 		routes, _ := netlink.RouteGet(far) // checkIPv4 and checkIPv6 report a missing one
 		hasRoute = hasRoute || len(routes) > 0
 		if len(routes) > 0 && len(users) > 0 {
@@ -37,7 +40,7 @@ func checkRoutes(_ context.Context, n *Input) (found []Finding) {
 		}
 	}
 	if !hasRoute && len(n.endpoints) > 0 {
-		n.cannotRun("the host has no default route", remedies["egress-missing"])
+		n.cannotRun("the host has no default route", uplinkAdvice)
 	}
 	return found
 }
@@ -62,7 +65,8 @@ func deadUplink(r netlink.Route, f endpoint.Family) []Finding {
 		}
 	}
 	return one(fmt.Sprintf("the router %s on %s did not answer the host's last request, so endpoints cannot reach the internet", r.Gw, link.Attrs().Name),
-		fmt.Sprintf("ping it, and check the default route: ip neigh show %s", r.Gw))
+		fmt.Sprintf("check the default route, and ping the router: %s route show default; ping -c 1 -I %s %s",
+			ipCommand(f), quote.Word(link.Attrs().Name), r.Gw))
 }
 
 // misrouted names endpoints whose packets a routing rule refuses, as the kill switch of a VPN does.
@@ -72,7 +76,14 @@ func (n *Input) misrouted(users []endpoint.Endpoint, f endpoint.Family, far net.
 	if len(rules) < usualRules || f == endpoint.IPv4 && len(rules) == usualRules {
 		return nil
 	}
+	to, _ := netip.AddrFromSlice(far)
+	host, unread := readRouting(to.Unmap())
+	n.noteError(unread, n.runAgain())
 	routed := func(ep endpoint.Endpoint) bool {
+		if isStandIn(ep) {
+			_, refused := host.refuses(ep)
+			return !refused || unread != nil
+		}
 		link, err := netlink.LinkByName(ep.HostLink)
 		if err != nil {
 			return true // checkObjects reports it
@@ -90,6 +101,22 @@ func (n *Input) misrouted(users []endpoint.Endpoint, f endpoint.Family, far net.
 	if len(users) == 0 {
 		return nil
 	}
-	return one(fmt.Sprintf("the host's routing rules give %s no %s route to the internet", more(Name(users[0]), len(users)), f),
-		"nothing if you want that, or if your firewall marks their packets for another rule. Otherwise look at: ip rule; ip -6 rule")
+	return one(fmt.Sprintf("the host's routing rules give %s no %s route to the internet", nameAffected(users, ""), f),
+		"nothing if you want that, or if your firewall marks their packets for another rule. Otherwise "+n.ruleAdvice(host, users, f))
+}
+
+// ruleAdvice says how the endpoints get past the routing rule that refuses the first of them.
+func (n *Input) ruleAdvice(host routing, users []endpoint.Endpoint, f endpoint.Family) string {
+	ip := ipCommand(f)
+	priority, _ := host.refuses(users[0])
+	route, found := host.lookup(unix.RT_TABLE_MAIN)
+	if priority == 0 || !found || discards(route) {
+		return fmt.Sprintf("change the rules or their tables: %s rule; %[1]s route show table all", ip)
+	}
+	var commands []string
+	for _, prefix := range n.prefixesOf(users, f) {
+		commands = append(commands, fmt.Sprintf("%s rule add priority %d from %s lookup main", ip, priority-1, prefix))
+	}
+	return fmt.Sprintf("change rule %d of `%s rule`. Or let their whole pools bypass it, and any VPN behind it: %s",
+		priority, ip, cure.AsRoot(commands...))
 }

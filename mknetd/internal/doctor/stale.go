@@ -14,7 +14,6 @@ import (
 	"strings"
 
 	"mknet/internal/lazyre"
-	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/restart"
 	"mknet/spec/version"
 )
@@ -29,15 +28,15 @@ func checkRestart(_ context.Context, n *Input) (found []Finding) {
 	const what = "%s has changed since %s has read it: %s"
 	source := restart.Source()
 	if source.Path == "" && n.daemonErr == nil {
-		n.cannotRun("the running mknetd has left no note of its configuration", cure.RestartDaemon)
+		n.cannotRun("the running mknetd has left no note of its configuration", restartDaemon())
 	}
-	const checkFile = "run mknetd config check, and run doctor where it sees that file"
+	checkFile := "run doctor where it sees that file, and check the file: " + n.mknetd("config", "check")
 	keys, err := source.Changed()
 	n.noteError(err, checkFile)
 	keys = slices.DeleteFunc(keys, func(key string) bool { return slices.Contains(resolverKeys, key) })
 	if len(keys) > 0 && n.daemonErr == nil {
 		found = one(fmt.Sprintf(what, source.Path, "mknetd", strings.Join(keys, ", ")),
-			"mknetd config check && "+cure.RestartDaemon)
+			restartDaemon())
 	}
 	origin, err := n.resolverOrigin() // checkNames reports a missing resolver
 	n.noteSilence(err)
@@ -51,7 +50,7 @@ func checkRestart(_ context.Context, n *Input) (found []Finding) {
 	if len(keys) > 0 {
 		found = append(found, Finding{
 			What: fmt.Sprintf(what, origin.Source.Path, "the resolver", strings.Join(keys, ", ")),
-			Do:   cure.ReloadResolver,
+			Do:   n.reloadResolver(),
 		})
 	}
 	return found
@@ -67,17 +66,17 @@ func checkReleases(ctx context.Context, n *Input) (found []Finding) {
 	}
 	n.noteSilence(n.daemonErr)
 	if n.health.Version != "" {
-		differs("the running mknetd", n.health.Version, "finish the upgrade: "+cure.RestartDaemon)
+		differs("the running mknetd", n.health.Version, "to finish the upgrade, "+restartDaemon())
 	}
 	origin, err := n.resolverOrigin()
 	n.noteSilence(err)
 	if err == nil {
-		differs("the running resolver", cmp.Or(origin.Version, "0.4 or earlier"), "reload the resolver: "+cure.ReloadResolver)
+		differs("the running resolver", cmp.Or(origin.Version, "0.4 or earlier"), n.reloadResolver())
 	}
 	stale := func(path string, args ...string) bool {
 		has := programVersion(ctx, path, args...)
 		if has != "" && has != "dev" && version.Version != "dev" { // a plain `go build` tells nothing about its release
-			differs(path, has, "install all programs of one release")
+			differs(path, has, "install all programs of one release, and then: "+n.mknetd("doctor", "--check", "releases"))
 		}
 		return has != "" && has != version.Version
 	}

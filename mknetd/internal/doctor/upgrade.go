@@ -31,7 +31,7 @@ func checkUpgrade(ctx context.Context, n *Input) []Finding {
 	}
 	running, err := n.client.Config(ctx)
 	if err != nil {
-		return one("the running mknetd does not tell its features: "+err.Error(), "journalctl -u mknetd says why")
+		return one("the running mknetd does not tell its features: "+err.Error(), cure.ReadLog())
 	}
 	if slices.Contains(running.Features, records.FeatureAllowList) { // 0.5 or later has all changes below
 		return nil
@@ -61,7 +61,8 @@ func (n *Input) about(what, do string, matches func(endpoint.Endpoint) bool) []F
 	if len(list) == 0 {
 		return nil
 	}
-	return one("after the upgrade, "+what+": "+more(Name(list[0]), len(list)), do)
+	return one("after the upgrade, "+what+": "+more(Name(list[0]), len(list)),
+		do+": "+n.showCommand(list[0].Generation))
 }
 
 func (n *Input) publicPods(named []netip.Addr) []Finding {
@@ -74,7 +75,7 @@ func (n *Input) publicPods(named []netip.Addr) []Finding {
 func (n *Input) ownNetworks6(named []netip.Addr) []Finding {
 	networks, err := links.New().Networks()
 	if err != nil {
-		return one("the IPv6 routes cannot be read: "+err.Error(), "run mknetd doctor as root")
+		return one("the IPv6 routes cannot be read: "+err.Error(), n.runAgain())
 	}
 	at := slices.IndexFunc(networks, func(on links.Network) bool { return on.Prefix.Addr().Is6() && isPublic(on.Prefix.Addr()) })
 	if origin, _ := n.resolverOrigin(); at < 0 || origin.Version != "" { // such a resolver closes them already
@@ -111,7 +112,8 @@ func (n *Input) changedPolicies(ctx context.Context) (found []Finding) {
 				if slices.ContainsFunc(o.Spec.Endpoints, func(s policy.Selector) bool { return strings.Contains(s.Namespace+s.Network, "*") }) {
 					found = append(found, Finding{
 						What: fmt.Sprintf("after the upgrade, the * in a namespace or network of %s begins to select endpoints", o.Key()),
-						Do:   "nothing if they should get its groups. Otherwise remove that selector",
+						Do: "nothing if they should get its groups. Otherwise remove that selector: " +
+							n.mknetd("policy", "get", o.Key().String()),
 					})
 				}
 			}

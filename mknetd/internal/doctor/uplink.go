@@ -9,6 +9,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/quote"
 	"mknet/spec/endpoint"
@@ -19,32 +20,34 @@ func checkIPv4(_ context.Context, n *Input) []Finding {
 	host := links.New()
 	uplinks, none := host.Uplink("")
 	for _, link := range uplinks.Names() {
-		if n.Config.Egress != "" && len(n.endpoints) > 0 && links.ForwardingOff(endpoint.IPv4, link) { // else checkObjects has the egress
+		// Without the key, checkObjects has all uplinks.
+		if n.Config.Egress != "" && n.daemonErr == nil && links.ForwardingOff(endpoint.IPv4, link) {
 			return one("the host does not forward IPv4 from "+link+", so pods get no replies",
-				"mknetd turns it on again. If it comes back, look for a program that sets net.ipv4.ip_forward=0")
+				"mknetd turns it on again. If it comes back, look for a program that sets net.ipv4.ip_forward=0: "+findForwarding)
 		}
 	}
 	lacks, err := host.LacksIPv4()
 	if err != nil {
-		return one("the IPv4 routes cannot be read: "+err.Error(), "run mknetd doctor as root")
+		return one("the IPv4 routes cannot be read: "+err.Error(), n.runAgain())
 	}
 	if !lacks {
 		return nil
 	}
 	_, none6 := host.UplinkIn(endpoint.IPv6, "")
-	single := slices.DeleteFunc(slices.Clone(n.endpoints), endpoint.Endpoint.DualStack)
+	single := slices.DeleteFunc(n.withStandIns(), endpoint.Endpoint.DualStack)
 	who := "endpoints"
 	switch {
 	case none != nil && none6 != nil:
-		n.cannotRun("the host has no uplink", remedies["egress-missing"])
+		n.cannotRun("the host has no uplink", uplinkAdvice)
 		return nil // checkHealth reports a host without any uplink
 	case len(single) > 0:
-		who = more(Name(single[0]), len(single))
+		who = nameAffected(single, "")
 	case n.dualStack() && routesAll6():
 		return nil
 	}
 	return one("the host has no IPv4 default route, so "+who+" cannot reach the internet",
-		"nothing if you want that. Otherwise add the route. If the host has only IPv6, set prefix6 and childPool6 in "+n.ConfigAt+", and restart mknetd and the endpoints")
+		"nothing if you want that. Otherwise add the route, which `ip route` lacks. If the host has only IPv6, set prefix6 and childPool6 in "+n.ConfigAt+
+			", and make the endpoints again after you "+restartDaemon())
 }
 
 // routesAll6 returns true if the host has an IPv6 route to the internet. It sends no packet.
@@ -88,7 +91,7 @@ func (n *Input) replies6(dual []endpoint.Endpoint) []Finding {
 func (n *Input) unproxied(uplink *netlink.LinkAttrs, routed []endpoint.Endpoint) []Finding {
 	networks, err := links.New().Networks()
 	if err != nil {
-		return one("the IPv6 routes cannot be read: "+err.Error(), "run mknetd doctor as root")
+		return one("the IPv6 routes cannot be read: "+err.Error(), n.runAgain())
 	}
 	proxied, at := map[string]bool{}, "ipv6/conf/"+uplink.Name
 	// The kernel's proxy ignores force_forwarding (net/ipv6/ndisc.c, ndisc_recv_ns).
@@ -96,6 +99,11 @@ func (n *Input) unproxied(uplink *netlink.LinkAttrs, routed []endpoint.Endpoint)
 		entries, _ := netlink.NeighProxyList(uplink.Index, netlink.FAMILY_V6) // after an error all count as missing
 		for _, entry := range entries {
 			proxied[entry.IP.String()] = true
+			addr, _ := netip.AddrFromSlice(entry.IP)
+			// An administrator may add each address when it is needed.
+			routed = slices.DeleteFunc(routed, func(ep endpoint.Endpoint) bool {
+				return isStandIn(ep) && ep.IPv6.Subnet.Contains(addr)
+			})
 		}
 	}
 	cut := slices.DeleteFunc(routed, func(ep endpoint.Endpoint) bool {
@@ -106,8 +114,16 @@ func (n *Input) unproxied(uplink *netlink.LinkAttrs, routed []endpoint.Endpoint)
 	if len(cut) == 0 {
 		return nil
 	}
+	enable := fmt.Sprintf("sysctl -w %s %s net.ipv6.conf.all.proxy_ndp=1",
+		quote.Word("net/"+at+"/accept_ra=2"), quote.Word("net/"+at+"/forwarding=1"))
+	proxy := fmt.Sprintf("ip -6 neigh replace proxy %s dev %s", cut[0].IPv6.Address, quote.Word(uplink.Name))
+	otherwise := "Otherwise, for each address: " + cure.AsRoot(enable, proxy)
+	if isStandIn(cut[0]) {
+		otherwise = "Otherwise add the pool's addresses to the proxy as docs/reference/host.md shows, after: " +
+			cure.AsRoot(enable)
+	}
 	return one(
-		fmt.Sprintf("the kernel is no NDP proxy for an address without NAT in the on-link prefix of %s, so replies may not arrive: %s", uplink.Name, more(Name(cut[0]), len(cut))),
-		fmt.Sprintf("nothing if ndppd runs. If your network routes the prefix to this host, make the host's address a /128. Otherwise: sysctl -w %s %s net.ipv6.conf.all.proxy_ndp=1 && ip -6 neigh replace proxy %s dev %s",
-			quote.Word("net/"+at+"/accept_ra=2"), quote.Word("net/"+at+"/forwarding=1"), cut[0].IPv6.Address, quote.Word(uplink.Name)))
+		fmt.Sprintf("the kernel is no NDP proxy for an address without NAT in the on-link prefix of %s, so replies may not arrive: %s", uplink.Name, nameAffected(cut, "")),
+		"nothing if ndppd runs. If your network routes the prefix to this host, make the host's address a /128. "+
+			otherwise)
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/endpoint"
 )
@@ -39,13 +40,14 @@ func checkVsock(ctx context.Context, n *Input) []Finding {
 		return nil
 	}
 	if len(children) == 0 {
-		n.noteError(unknown, runAllChecks)
+		n.noteError(unknown, n.runAllChecks())
 		return nil
 	}
 	return one(
 		fmt.Sprintf("a child kernel can reach vsock listeners of the host, whatever its policy says: %s reaches %s",
 			more(Name(children[0]), len(children)), listeners),
-		"stop the listeners that no child may use. Since Linux 7.0, mknetd child run can give a child on "+
+		"stop the listeners that no child may use; `"+cure.AsRoot("ss --vsock -lp")+"` lists them. "+
+			"Since Linux 7.0, mknetd child run can give a child on "+
 			"vhost_vsock a private vsock: see {vhostfd} in its help")
 }
 

@@ -12,15 +12,28 @@ import (
 
 // Denial is a rule of the administrator that refuses packets, and applies to endpoints.
 type Denial struct {
-	Program     string // iptables or ip6tables
+	Program     string // such as iptables or ip6tables-legacy
 	Chain, Rule string // in table filter
 	Packets     string // its counter
 	Endpoints   []endpoint.Endpoint
 }
 
+// DeleteCommand returns the words of the command that deletes the rule. A rule's number could change meanwhile.
+func (d Denial) DeleteCommand() []string {
+	words := []string{d.Program, "-D", d.Chain}
+	for _, w := range word().FindAllString(d.Rule, -1) {
+		if len(w) > 1 && w[0] == '"' {
+			w = escaped().ReplaceAllString(w[1:len(w)-1], "$1")
+		}
+		words = append(words, w)
+	}
+	return words
+}
+
 var (
 	// managed matches chains in which programs protect their own networks, and ours.
 	managed = lazyre.New(`^(DOCKER(-[^U].*)?|(KUBE-|LIBVIRT_|NETAVARK|CNI-ISOLATION|MKNET|MK-).*)$`)
+	escaped = lazyre.New(`\\(.)`)
 	counter = lazyre.New(` ?-c (\d+) \d+`)
 )
 
@@ -28,18 +41,23 @@ var (
 // in FORWARD or INPUT before we accept them. It leaves out rules about other addresses, rules
 // with matches other than addresses, links and ports, and chains that iptables cannot print.
 // It needs no Firewall and changes nothing. asksHost tells if the host is an endpoint's DNS server.
+// inFlavour returns the program that mknetd runs for a Command.
 //
 // A probe, as in package trace, cannot do this. Legacy iptables does not report the rule that drops it, and it misses
 // the rules for other ports and for incoming packets. The counters show what has happened to real traffic.
-func Denials(ctx context.Context, egress []string, eps []endpoint.Endpoint, asksHost func(endpoint.Endpoint, endpoint.Family) bool) (found []Denial) {
+func Denials(
+	ctx context.Context, inFlavour func(command string) string, egress []string,
+	eps []endpoint.Endpoint, asksHost func(endpoint.Endpoint, endpoint.Family) bool,
+) (found []Denial) {
 	out, in := sending, receiving
 	out.peerLinks = append([]string{}, egress...)
 	in.peerLinks = out.peerLinks
 	for _, f := range bothFamilies {
+		program := inFlavour(Command(f))
 		found = slices.Concat(found,
-			denials(ctx, "FORWARD", waysOf(eps, f, out, in), func(w way, _ rule) bool { return !w.peerNamed }),
+			denials(ctx, program, "FORWARD", waysOf(eps, f, out, in), func(w way, _ rule) bool { return !w.peerNamed }),
 			// Most general rules in INPUT refuse strangers all day.
-			denials(ctx, "INPUT", waysOf(eps, f, sending), func(w way, r rule) bool {
+			denials(ctx, program, "INPUT", waysOf(eps, f, sending), func(w way, r rule) bool {
 				return r.matches["--dport"] == "53" && !w.peerNamed && asksHost(*w.ep, f)
 			}))
 	}
@@ -52,11 +70,10 @@ var bothFamilies = []endpoint.Family{endpoint.IPv4, endpoint.IPv6}
 func Command(f endpoint.Family) string { return dialects[f].command }
 
 // denials walks a chain. hurts decides about rules that do not name the endpoint.
-func denials(ctx context.Context, chain string, ways []way, hurts func(way, rule) bool) (found []Denial) {
+func denials(ctx context.Context, program, chain string, ways []way, hurts func(way, rule) bool) (found []Denial) {
 	if len(ways) == 0 {
 		return nil
 	}
-	program := Command(ways[0].family)
 	for _, r := range foreignRules(ctx, program, chain) {
 		if r.lets() {
 			ways = slices.DeleteFunc(ways, func(w way) bool { return r.matchesOnly(w.address, w.link) && w.meet(r.rule) })
@@ -76,7 +93,7 @@ func denials(ctx context.Context, chain string, ways []way, hurts func(way, rule
 		if r.refuses() && d.Endpoints != nil {
 			found = append(found, d)
 		} else if !r.refuses() && matching != nil {
-			found = append(found, denials(ctx, r.target, matching, hurts)...) // the kernel allows no loops
+			found = append(found, denials(ctx, program, r.target, matching, hurts)...) // the kernel allows no loops
 		}
 	}
 	return found

@@ -17,7 +17,7 @@ import (
 // Packet is what all first packets of some flows have in common.
 type Packet struct {
 	Link      string
-	LinkIndex int
+	LinkIndex int // 0: the link does not exist yet
 	Source    netip.Addr
 	Protocol  byte
 	Port      uint16 // of the destination; 0: any
@@ -28,6 +28,9 @@ type Packet struct {
 type Refusal struct {
 	Family, Table, Chain string
 	Packets              []int // indexes
+
+	Handle uint64 // of the chain's rule that ends the way of the first packet; 0: the chain's policy does
+	Jumps  bool   // that rule leaves the verdict to another chain
 }
 
 // Refusals follows packets through all chains of a hook, whichever program wrote them.
@@ -73,9 +76,16 @@ func Refusals(hook uint32, packets []Packet) (list []Refusal, err error) {
 			if r.Family != "inet" && r.Family != FamilyName(endpoint.FamilyOf(p.Source)) {
 				continue
 			}
-			if mayAccept, mayReturn := t.walk(chain.Name, p); !mayAccept && (policyDrops || !mayReturn) {
-				r.Packets = append(r.Packets, i)
+			mayAccept, mayReturn, last := t.walk(chain.Name, p)
+			if mayAccept || (mayReturn && !policyDrops) {
+				continue
 			}
+			if r.Packets == nil && last != nil {
+				v, _ := t.verdict(last.Exprs, p)
+				r.Handle = last.Handle
+				r.Jumps = v.Kind != expr.VerdictDrop
+			}
+			r.Packets = append(r.Packets, i)
 		}
 		if r.Packets != nil {
 			list = append(list, r)
@@ -100,11 +110,12 @@ func remembered[T any](read func(string) (T, error)) func(string) (T, error) {
 	}
 }
 
-// walk follows a packet through a chain. The kernel allows no loops.
-func (t foreignTable) walk(chain string, p Packet) (mayAccept, mayReturn bool) {
+// walk follows a packet through a chain. last is the rule that it certainly does not get past, if any.
+// The kernel allows no loops.
+func (t foreignTable) walk(chain string, p Packet) (mayAccept, mayReturn bool, last *nftables.Rule) {
 	rules, err := t.rules(chain)
 	if err != nil {
-		return true, true
+		return true, true, nil
 	}
 	for _, r := range rules {
 		v, certain := t.verdict(r.Exprs, p)
@@ -115,22 +126,22 @@ func (t foreignTable) walk(chain string, p Packet) (mayAccept, mayReturn bool) {
 		case expr.VerdictReturn:
 			mayReturn = true
 		case expr.VerdictJump, expr.VerdictGoto:
-			accepts, returns := t.walk(v.Chain, p)
+			accepts, returns, _ := t.walk(v.Chain, p)
 			if accepts {
-				return true, true
+				return true, true, nil
 			}
 			if returns && v.Kind == expr.VerdictJump {
 				continue
 			}
 			mayReturn = mayReturn || returns
 		default:
-			return true, true
+			return true, true, nil
 		}
 		if certain {
-			return false, mayReturn
+			return false, mayReturn, r
 		}
 	}
-	return false, true
+	return false, true, nil
 }
 
 // verdict returns what the rule may do with the packet, and whether it does so with each.

@@ -1,0 +1,75 @@
+package doctor
+
+// A command ends its piece of advice, after a colon, or stands in backquotes. So the reader sees what to paste.
+
+import (
+	"slices"
+
+	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/cure"
+	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/restart"
+	"mknet/spec/endpoint"
+)
+
+const (
+	overlapAdvice  = "remove that route or address, or configure another pool: ip -br address; ip route show table all"
+	findForwarding = "grep -rs forward /etc/sysctl.conf /etc/sysctl.d /usr/lib/sysctl.d"
+	uplinkAdvice   = "see which interfaces are up, and their routes: ip -br link; ip route"
+)
+
+func (n *Input) runAgain() string { return "run doctor again: " + n.mknetd("doctor") }
+
+// mknetd returns a command for the mknetd that doctor examines.
+func (n *Input) mknetd(args ...string) string { return cure.Command(n.Config.Kubernetes.Node, args...) }
+
+func (n *Input) runAllChecks() string {
+	return "the other checks may name the cause: " + n.mknetd("doctor")
+}
+
+// showCommand returns the command that shows an endpoint. It has the generation, because replicas share a name.
+func (n *Input) showCommand(gen endpoint.Generation) string {
+	return n.mknetd("endpoints", gen.Short())
+}
+
+func (n *Input) deleteCommand(list ...endpoint.Endpoint) string {
+	args := []string{"delete"}
+	for _, ep := range list {
+		args = append(args, ep.Generation.Short())
+	}
+	return n.mknetd(args...)
+}
+
+func restartDaemon() string { return "restart mknetd: " + restartCommand() }
+
+func restartCommand() string { return cure.RestartDaemon(flagsOf(restart.Source())) }
+
+func (n *Input) reloadResolver() string {
+	origin, _ := n.resolverOrigin() // without it, the command gets doctor's flags
+	return "reload the resolver: " + cure.ReloadResolver(flagsOf(origin.Source))
+}
+
+// flagsOf returns the flags with which a program was started.
+func flagsOf(source config.Source) (flags []string) {
+	if source.Path != "" && source.Path != config.DefaultFile { // that file may be missing
+		flags = []string{"--config", source.Path}
+	}
+	for _, key := range slices.Concat(config.Keys(), config.DeprecatedKeys()) {
+		if value, given := source.Flags[key.Name]; given {
+			flags = append(flags, "--"+key.Flag, value)
+		}
+	}
+	return flags
+}
+
+func makeRoom(dir string) string {
+	return "make room on its file system, or mount it writable: " +
+		cure.AsRoot("findmnt -o TARGET,AVAIL,OPTIONS -T "+quote.Word(dir))
+}
+
+func ipCommand(f endpoint.Family) string {
+	if f == endpoint.IPv6 {
+		return "ip -6"
+	}
+	return "ip"
+}

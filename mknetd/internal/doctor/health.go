@@ -1,0 +1,101 @@
+package doctor
+
+import (
+	"context"
+	"os/exec"
+	"strings"
+
+	"mknet/mknetd/internal/cure"
+	"mknet/mknetd/internal/kernel/firewall"
+	"mknet/spec/api"
+)
+
+func checkHealth(_ context.Context, n *Input) (found []Finding) {
+	for _, c := range n.health.Causes {
+		if c.Code != "degraded" { // checkObjects reports these
+			found = append(found, Finding{What: c.Message, Do: n.remedy(c)})
+		}
+	}
+	return found
+}
+
+// remedy returns the advice for a cause in GET /v1/daemon/health.
+func (n *Input) remedy(c api.HealthCause) string {
+	switch c.Code {
+	case "egress-missing":
+		return uplinkAdvice
+	case "pool-exhausted", "pod-pool-exhausted":
+		return "configure a larger pool, or delete containers that you do not need: " + n.mknetd("endpoints", "-o", "wide")
+	case "pool-overlap", "pod-pool-overlap":
+		return overlapAdvice
+	case api.CausePodPools:
+		return "solve the problem of one pool: " + n.mknetd("doctor", "--check", "health,pools")
+	case "policy-not-applied":
+		return "correct the documents in " + n.Config.PolicyDir + ", or in a cluster with kubectl. Then check the files: " +
+			n.mknetd("config", "check")
+	case "connection-share":
+		return "if it needs them, use more server addresses or raise net.netfilter.nf_conntrack_max. Look where they go: " +
+			n.connectionsCommand(c)
+	case "flow-records":
+		return "make room, or correct flows.file; mknetd then writes the records that its history still has: df -h"
+	case "flow-limit":
+		return "look where they go: " + n.mknetd("bpf", "dump", "policy_conntrack")
+	case "iptables-fails":
+		return n.iptablesRemedy()
+	case "no-ipv6":
+		return "new dual-stack endpoints do not start. See what is missing: " +
+			n.mknetd("doctor", "--check", "kernel,iptables")
+	case "ports-lost":
+		return "have the runtime make its network again. With containerd, restart the container; with Kubernetes, delete the pod; " +
+			"with Nomad, give its allocation to nomad alloc stop; with podman 4: " + cure.AsRoot("podman network reload --all")
+	case "table-refused":
+		return "look for a table that has a name of iptables but other hooks or priorities, and rename it: " +
+			cure.AsRoot("nft list chains")
+	case "record-unusable":
+		return n.recordRemedy(c)
+	case "store-unwritable":
+		return makeRoom(n.Config.StateDir)
+	}
+	return cure.ReadLog()
+}
+
+// iptablesRemedy tells a missing program from one that refuses a change.
+func (n *Input) iptablesRemedy() string {
+	var lists []string
+	for _, f := range n.families() {
+		program := n.inFlavour(firewall.Command(f))
+		if _, err := exec.LookPath(program + "-restore"); err != nil {
+			return cure.GetIPTables()
+		}
+		lists = append(lists, cure.AsRoot(program+"-save | grep MK"))
+	}
+	return "mknetd tries again by itself. Test iptables and its modules with `" +
+		n.mknetd("doctor", "--check", "kernel,iptables") +
+		"`. If they work, look for another program's rule that uses a chain of mknet: " + strings.Join(lists, "; ")
+}
+
+// recordRemedy returns the advice for an unusable record. Only the file name in the message tells its endpoint.
+func (n *Input) recordRemedy(c api.HealthCause) string {
+	const restore = "restore the file and restart mknetd, or "
+	for _, ep := range n.endpoints {
+		if strings.Contains(c.Message, ep.Generation.String()) {
+			return restore + "stop the workload and delete its endpoint: " + n.deleteCommand(ep)
+		}
+	}
+	return restore + "delete the container of the degraded endpoint: " + n.mknetd("endpoints")
+}
+
+// connectionsCommand lists the connections of the endpoint whose address the message has.
+func (n *Input) connectionsCommand(c api.HealthCause) string {
+	for _, ep := range n.endpoints {
+		if !strings.Contains(c.Message, "("+ep.Address.String()+")") {
+			continue
+		}
+		var lists []string
+		for _, a := range ep.Addresses() {
+			lists = append(lists, "conntrack -L -s "+a.String())
+		}
+		return cure.AsRoot(lists...)
+	}
+	return cure.AsRoot("conntrack -L")
+}
