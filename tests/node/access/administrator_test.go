@@ -137,13 +137,14 @@ func doctorNamesADenyInINPUT(t *testing.T, f netlab.Family, n *node.Node, web *n
 // Servers often drop all input but SSH, in a table where our accept does not count.
 func doctorNamesANativeInputChain(t *testing.T, n *node.Node) {
 	netlab.ServeDNS(t, n.Internet, netlab.InternetAddr+":53", netlab.DNSZone(0, func(string) []string { return nil }))
-	n.StartNames(t)
 	n.AddPod(t, "plain", netlab.New(t))
 	netlab.Run(t, "nft", `table inet own { chain input { type filter hook input priority 0; policy drop
 		ct state vmap { established: accept, related: accept, invalid: drop }; iif lo accept; meta l4proto { icmp, ipv6-icmp } accept
 		tcp dport { 22, 443 } accept; udp dport { 67, 546-547 } accept; udp dport 60000-61000 accept; }; }`)
 	defer netlab.Run(t, "nft", "delete table inet own")
 	n.DoctorSilent(t)
+	n.StartNames(t)
+	n.DoctorNames(t, "DNS queries of a new endpoint", "port 553")
 
 	box := n.BootWorkload(t, "veth", "box", node.Keys{"dns": node.Keys{"nameservers": []string{netlab.InternetAddr, netlab.InternetAddr6}}})
 	n.Confine(t, "box", "egress: [{to: [{domain: allowed.test}]}]")

@@ -57,8 +57,10 @@ func nativeFirewall(t *testing.T, h *host) {
 			if h.mknet == nil {
 				return
 			}
-			// These tables accept only IPv4, so doctor is right to name the pod's IPv6 address.
-			findings := slices.DeleteFunc(h.mknet.Doctor(t, "nftables"), func(f string) bool { return strings.Contains(f, "(fd00:") })
+			// These tables accept only this pod in IPv4, so doctor is right to name its IPv6 address and other endpoints.
+			findings := slices.DeleteFunc(h.mknet.Doctor(t, "nftables"), func(f string) bool {
+				return strings.Contains(f, "(fd00:") || strings.Contains(f, "a new endpoint")
+			})
 			if found := strings.Join(findings, "\n"); strings.Contains(found, "nft list chain inet own forward") == c.open {
 				t.Errorf("the pod connects: %v, and doctor finds %q", c.open, found)
 			}
