@@ -22,20 +22,12 @@ func checkDNS(_ context.Context, n *Input) []Finding {
 	return append(missingServers(n), closedServers(n)...)
 }
 
-// dnsUsers returns the endpoints, and outside a cluster the stand-ins. In a cluster, kubelet chooses the servers.
-func (n *Input) dnsUsers() []endpoint.Endpoint {
-	if n.Config.Kubernetes.Enabled() {
-		return n.endpoints
-	}
-	return n.withStandIns()
-}
-
 // closedServers names children whose servers are all behind a link that the firewall closes to
 // them, such as a DNS container on Docker's bridge.
 func closedServers(n *Input) []Finding {
 	var cut []endpoint.Endpoint
 	routes := map[string]serverRoute{}
-	for _, ep := range n.dnsUsers() {
+	for _, ep := range n.withStandIns() {
 		servers := hostdns.Usable(ep.DNS.Nameservers, ep.DualStack())
 		// With podAccess, the server may be a pod or a Service.
 		if !ep.Mode.IsChild() || ep.PodAccess == endpoint.Allow || len(servers) == 0 {
@@ -117,7 +109,7 @@ func (n *Input) routeTo(server string) serverRoute {
 
 func missingServers(n *Input) []Finding {
 	var without []endpoint.Endpoint
-	for _, ep := range n.dnsUsers() {
+	for _, ep := range n.withStandIns() {
 		if ep.Mode.IsChild() && len(hostdns.Usable(ep.DNS.Nameservers, ep.DualStack())) == 0 {
 			without = append(without, ep)
 		}

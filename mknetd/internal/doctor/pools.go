@@ -54,6 +54,7 @@ func (n *Input) coveredPools() (found []Finding) {
 	}
 	for _, p := range n.pools {
 		covering := p.coveredBy(routes, n.endpoints)
+		covering = slices.DeleteFunc(covering, func(to netip.Prefix) bool { return leadsToEndpoint(routes[to]) })
 		if len(covering) == 0 || n.isOverlapped(p) {
 			continue
 		}
@@ -72,17 +73,26 @@ func (n *Input) coveredPools() (found []Finding) {
 	return found
 }
 
+// leadsToEndpoint recognizes the route of an endpoint that is newer than doctor's list, or gone again.
+func leadsToEndpoint(r netlink.Route) bool {
+	if r.Protocol != unix.RTPROT_KERNEL {
+		return false
+	}
+	link, err := netlink.LinkByIndex(r.LinkIndex)
+	return err != nil || link.Attrs().Group&endpoint.AnyGroupMask == endpoint.AnyGroup
+}
+
 // isOverlapped reports whether mknetd refuses the whole pool. It then names the cause itself.
 func (n *Input) isOverlapped(p pool) bool {
 	overlaps, _ := links.New().Overlaps(n.Config.Ranges()) // after an error, doctor may name the cause twice
 	return slices.ContainsFunc(overlaps, func(o links.Overlap) bool {
-		return o.Prefix == p.prefix || o.Prefix == p.prefix6
+		return o.Prefix == p.prefix || o.Prefix == p.prefix6 || o.Prefix == p.transit
 	})
 }
 
 // hasPart reports whether the prefix is in the pool, and smaller than it.
 func (p pool) hasPart(part netip.Prefix) bool {
-	return slices.ContainsFunc([]netip.Prefix{p.prefix, p.prefix6}, func(whole netip.Prefix) bool {
+	return slices.ContainsFunc([]netip.Prefix{p.prefix, p.prefix6, p.transit}, func(whole netip.Prefix) bool {
 		return whole.Contains(part.Addr()) && part.Bits() > whole.Bits()
 	})
 }
@@ -92,6 +102,11 @@ func (p pool) coveredBy(routes map[netip.Prefix]netlink.Route, eps []endpoint.En
 	inUse := map[netip.Addr]bool{}
 	for _, ep := range eps {
 		inUse[ep.Address] = true
+		if ep.Mode.IsChild() && ep.Address.Is4() {
+			for _, a := range endpoint.SlotAddresses(ep.Address) {
+				inUse[a] = true
+			}
+		}
 	}
 	seen := map[netip.Prefix]bool{}
 	for slot := range p.slots {
@@ -118,9 +133,11 @@ func (p pool) claims(slot uint32) []netip.Addr {
 	}
 	if p.mode.IsChild() {
 		subnet := endpoint.SlotAddresses(all[0])
-		all = append(all, subnet[:]...)
+		transit := endpoint.SlotAddresses(endpoint.Pools{Child: p.prefix, Transit: p.transit}.At(slot).TransitPeer)
+		all = slices.Concat(all, subnet[:], transit[:])
 	}
-	return slices.DeleteFunc(all, func(a netip.Addr) bool { return a == p.prefix.Addr() }) // the host may have it
+	// The host may have the first address of a range.
+	return slices.DeleteFunc(all, func(a netip.Addr) bool { return a == p.prefix.Addr() || a == p.transit.Addr() })
 }
 
 // widestRoute returns the destination of the widest route to the first of the addresses that has one.

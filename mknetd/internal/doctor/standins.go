@@ -18,6 +18,7 @@ type pool struct {
 	name            string // as findings say it
 	mode            endpoint.Mode
 	prefix, prefix6 netip.Prefix
+	transit         netip.Prefix // only of childPool
 	slots           uint32
 	address         func(slot uint32) netip.Addr
 }
@@ -35,9 +36,13 @@ func (n *Input) readPools(ctx context.Context) {
 		mode:    endpoint.Multikernel,
 		prefix:  running.ChildPool,
 		prefix6: running.ChildPool6,
+		transit: running.TransitPool,
 		slots:   children.Slots(),
 		address: func(slot uint32) netip.Addr { return children.At(slot).Child },
 	}}
+	if len(running.Pools) > 0 && running.Pools[0].Prefix == running.ChildPool {
+		n.pools = nil // in a cluster, children share the range of the pods
+	}
 	for _, p := range running.Pools {
 		pods := endpoint.Pool{Prefix: p.Prefix, Gateway: p.Gateway}
 		n.pools = append(n.pools, pool{

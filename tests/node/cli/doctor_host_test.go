@@ -59,6 +59,7 @@ func TestDoctorJudgesAHostWithoutEndpoints(t *testing.T) {
 		noRules  = "for p in 198 199 200 201; do while IP rule del pref $p; do :; done; done; IP route flush table 7 || true"
 		pods     = "a new endpoint of pool pods"
 		children = "a new endpoint of childPool"
+		denial   = `FORWARD -s CHILDREN -m comment --comment 'a "b" \ $(c) d'\''s' -j REJECT`
 		forNow   = "for now: "
 		bypass   = "behind it: "
 	)
@@ -66,16 +67,22 @@ func TestDoctorJudgesAHostWithoutEndpoints(t *testing.T) {
 		{"policy drop", chain("forward", "policy drop"), noWall, "table wall refuses all connections", forNow},
 		{"only pods accepted", chain("forward", strict+"FAMILY saddr PODS accept; reject"), noWall, children, forNow},
 		{"prerouting", chain("prerouting", "FAMILY saddr PODS drop"), noWall, pods, forNow},
-		{"raw", "IPTABLES -t raw -I PREROUTING -s PODS -j DROP", "", pods, forNow},
+		{
+			"raw", "IPTABLES -t raw -I PREROUTING -s PODS -j DROP", "! IPTABLES -t raw -D PREROUTING -s PODS -j DROP",
+			pods, forNow,
+		},
 		{
 			"policy of mangle", "IPTABLES -t mangle -P FORWARD DROP", "nft delete table FAMILY mangle",
 			"table mangle", forNow,
 		},
 		{
-			"a denial", `IPTABLES -I FORWARD -s CHILDREN -m comment --comment 'a "b" \ $(c) d'\''s' -j REJECT`, "",
+			"a denial", "IPTABLES -I " + denial, "! IPTABLES -D " + denial,
 			children, "the rule with ",
 		},
-		{"policy of legacy", "IPTABLES-legacy -P FORWARD DROP", "", "the policy DROP", "and then: "},
+		{
+			"policy of legacy", "IPTABLES-legacy -P FORWARD DROP", "IPTABLES-legacy -P FORWARD ACCEPT",
+			"the policy DROP", "and then: ",
+		},
 		{"a routing rule", "IP rule add pref 200 from PODS prohibit", noRules, pods, bypass},
 		{
 			"a kill switch", "IP route add blackhole default table 7; IP rule add pref 200 not iif lo lookup 7", noRules,
@@ -130,7 +137,10 @@ func TestDoctorReadsTheConfiguredFlavour(t *testing.T) {
 	n := node.NewDual(t, "firewall: legacy", "auditInterval: 0s")
 	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
 		for _, c := range []hostSetup{
-			{"a denial", "IPTABLES-legacy -I FORWARD -s PODS -j DROP", "", "of pool pods", "the rule with "},
+			{
+				"a denial", "IPTABLES-legacy -I FORWARD -s PODS -j DROP", "! IPTABLES-legacy -D FORWARD -s PODS -j DROP",
+				"of pool pods", "the rule with ",
+			},
 			{name: "Docker's policy", make: "IPTABLES-legacy -P FORWARD DROP", undo: "IPTABLES-legacy -P FORWARD ACCEPT"},
 		} {
 			c.play(t, n, f)
@@ -139,7 +149,8 @@ func TestDoctorReadsTheConfiguredFlavour(t *testing.T) {
 }
 
 func TestDoctorNamesRoutesThatCoverAPool(t *testing.T) {
-	n := node.Prepare(t, `pools: [{name: pods, prefix: 10.91.0.0/29, prefix6: "fd00:91::/64"}]`)
+	n := node.Prepare(t, `pools: [{name: pods, prefix: 10.91.0.0/29, prefix6: "fd00:91::/64"}]`,
+		"childPool: 172.30.0.0/29", "transitPool: 172.29.0.0/29")
 	n.AddUplink6(t)
 	n.Start(t)
 	netlab.Shell(t, "ip address add 10.91.0.3/32 dev up0; ip route add 10.91.0.4/31 dev up0; ip route add fd00:91::6 dev up0")
@@ -154,4 +165,10 @@ func TestDoctorNamesRoutesThatCoverAPool(t *testing.T) {
 	follow(t, n, "pools", "10.91.0.3/32 dev up0, 10.91.0.4/31 dev up0, fd00:91::6/128 dev up0", "need them: ")
 	n.DoctorSilent(t)
 	n.AddCall(t, next)
+
+	netlab.Shell(t, "ip route add blackhole 172.30.0.1")
+	wantFinding(t, n, "pools")
+	netlab.Shell(t, "ip route add 172.29.0.6 dev up0")
+	follow(t, n, "pools", "172.30.0.1/32, 172.29.0.6/32 dev up0", "need them: ")
+	n.DoctorSilent(t)
 }
