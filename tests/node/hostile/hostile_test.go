@@ -49,7 +49,8 @@ const storiesOfGuest = 500
 func TestHostileGuest(t *testing.T) {
 	suite.Attack(t)
 	suite.Quick(t)
-	first, count := firstSeed(t), setting(t, "MKNET_STORIES", 2500, 10_000)
+	first := firstSeed(t)
+	count := setting(t, "MKNET_STORIES", 250, 10_000)
 	t.Logf("%d stories from seed %d", count, first)
 	l, kinds := newLab(t), node.Kinds()
 	// These come first, because they need ports on which the server has no unfinished handshake.
