@@ -1,5 +1,5 @@
 // Package mkshim is mk-shim as one call, for a runtime that carries the packets of its children itself.
-// spec/runtime.md has a whole program, and the next step after each error.
+// shim/examples/runtime is a whole program, and spec/runtime.md has the next step after each error.
 //
 // The process must run as root. Unlike mk-shim, it keeps its powers while it reads data from a child.
 //
@@ -32,6 +32,9 @@ const restartWait = 5 * time.Second
 // If ctx ends, Run sends UNBIND and returns nil, or the error of that call. After any other end the
 // endpoint stays bound, so that mknetd can show the cause. You may then call Run again, also with
 // another sandbox generation. [ExitCode] tells the errors apart.
+//
+// If the endpoint is deleted or was taken away, the last [Status] has the cause "gone": do not call Run
+// again. If mknetd is away, the error matches [client.ErrUnreachable]. Both can have the code 3.
 //
 // Call Run once for each child, in as many goroutines as you like. It changes nothing in the process,
 // and leaves no goroutine, descriptor or socket behind. mknetd 0.5 and older kill the process to take

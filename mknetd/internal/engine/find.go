@@ -46,6 +46,9 @@ func (e *Engine) find(sel api.Selector, nsFile *os.File) (endpoint.Endpoint, err
 				sel.Attachment, ep.Generation, ep.Namespace.Path)
 		}
 		return ep, err
+	case want == nil && nsFile == nil && sel.NetnsPath != "":
+		return endpoint.Endpoint{}, api.Errorf(api.NotFound, "namespace %q: no network namespace has this path",
+			sel.NetnsPath)
 	case want == nil:
 		return endpoint.Endpoint{}, api.Errorf(api.InvalidArgument,
 			"name the endpoint: by generation, by network, containerID and ifName, or by namespace")

@@ -17,14 +17,17 @@ var ErrStale = errors.New("another sandbox generation has the endpoint")
 // handoverGrace is the time for the previous boot's shim to notice that its child is gone.
 const handoverGrace = time.Second
 
-// explainRefusal adds ErrStale to the error of a join if another shim would be refused too.
-// mknetd has one code for that and for a predecessor that is about to end.
+// explainRefusal adds ErrStale or deletingError to the error of a join if another shim would be refused too.
+// mknetd has one code for these and for a predecessor that is about to end.
 func (c *Carrier) explainRefusal(ctx context.Context, err error) error {
 	if api.CodeOf(err) != api.FailedPrecondition {
 		return err
 	}
 	if c.heldByAnother(ctx) && wakeup.Sleep(ctx, handoverGrace) && c.heldByAnother(ctx) {
-		return fmt.Errorf("%w: %w", ErrStale, err)
+		err = fmt.Errorf("%w: %w", ErrStale, err)
+	}
+	if c.beingDeleted(ctx) {
+		return deletingError{err}
 	}
 	return err
 }

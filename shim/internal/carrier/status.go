@@ -153,6 +153,8 @@ func offlineAtEnd(err error) api.Offline {
 		return api.Offline{}
 	case errors.Is(err, ErrRebooted), errors.Is(err, &pump.MismatchError{Field: pump.SandboxGeneration}):
 		return because(offline.Rebooted, err.Error())
+	case isGone(err):
+		return because(causeGone, err.Error())
 	}
 	return because(offline.Failed, err.Error())
 }

@@ -20,6 +20,7 @@ type runtime struct {
 	wrongFlags []string // until the table says to fix them
 	makesBind  bool     // it uses --nonce-file
 	newestBoot string   // a sandbox generation; empty: its own
+	lastCause  string   // in the last event of the last shim
 
 	// meanwhile happens beside the first shim, and afterwards when that has ended, both without the runtime.
 	meanwhile  func(*shim)
@@ -55,8 +56,8 @@ var advices = []advice{
 		r.wrongFlags = nil
 		return true
 	}},
-	{"stop if the endpoint is deleted. Otherwise start another shim", func(t *testing.T, r *runtime) bool {
-		return r.n.Endpoint(t, r.ep.Generation) != nil
+	{"stop if the last event has the cause `gone`. Otherwise start another shim", func(_ *testing.T, r *runtime) bool {
+		return r.lastCause != "gone"
 	}},
 	{
 		"stop if a newer boot has the endpoint. Otherwise UNBIND the sandbox in its `binding`, and start another shim",
@@ -120,6 +121,7 @@ func (r *runtime) loop(t *testing.T, table map[int]advice) (codes []int, online 
 		code, said := s.end(t)
 		t.Logf("exit code %d: %s", code, said)
 		codes = append(codes, code)
+		r.lastCause = s.lastEvent(t).Offline.Cause
 		if code != 137 && !strings.HasPrefix(s.lastEvent(t).String(), "leaving") {
 			t.Errorf("the events do not show the end: %v", s.events(t))
 		}

@@ -121,7 +121,7 @@ func TestChildrenOfOneProcessAreIndependent(t *testing.T) {
 		if err := n.Del(t, g.ep); node.CodeOf(err) != 11 {
 			t.Fatalf("DEL beside a shim: %v, want code 11", err)
 		}
-		e.mustEnd(t, mkshim.ExitGone)
+		e.mustSayGone(t, mkshim.ExitGone)
 		n.WaitDeleted(t, g.ep)
 	})
 	for _, state := range []string{"connected", "connecting"} {
@@ -136,7 +136,7 @@ func TestChildrenOfOneProcessAreIndependent(t *testing.T) {
 		t.Run("UNBIND while "+state, func(t *testing.T) {
 			g, e := begin(t, "unbind")
 			g.unbind(t)
-			e.mustEnd(t, mkshim.ExitGone)
+			e.mustSayGone(t, mkshim.ExitGone)
 			if b := n.Endpoint(t, g.ep.Generation).Binding; b != nil {
 				t.Errorf("the endpoint is bound again: %+v", b)
 			}
@@ -188,7 +188,7 @@ func TestChildrenOfOneProcessAreIndependent(t *testing.T) {
 	})
 	n.Stop(t)
 	netlab.Run(t, n.Daemon, "purge", "--config", n.Config, "--yes")
-	neighbours.mustEnd(t, mkshim.ExitGone)
+	neighbours.mustSayGone(t, mkshim.ExitGone)
 }
 
 func (g *guest) bind(t *testing.T) (nonce string) {

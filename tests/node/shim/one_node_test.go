@@ -12,6 +12,7 @@ func TestOnOneNode(t *testing.T) {
 		testShimEndsWhenItsChildIsTakenAway,
 		testShimThatDoesNotEndIsKilled,
 		testShimIsStoppedDuringAnUnbind,
+		testShimSaysThatItsEndpointIsGone,
 		testJobOfARuntime,
 		testTheHostSeesARebootAndASilentAgent,
 		testTheHostSeesTheEndOfTheCommand,
