@@ -7,6 +7,7 @@ tree=$(realpath "$1")
 cd "$(dirname "$0")/.."
 cp -r deploy docs *.md LICENSE VERSION "$tree"
 cp --parents spec/*.md spec/api/openapi.yaml tests/bench/README.md tests/slow/multikernel/README.md "$tree"
+cp -r --parents shim/examples "$tree"
 # The README says `make install`.
 printf '%s\n' '# The programs in bin are built already. Without make, run the scripts yourself.' \
 	'install uninstall:' '	deploy/$@.sh' '.PHONY: install uninstall' >"$tree/Makefile"

@@ -25,7 +25,6 @@ var runElsewhere = map[string]string{
 	"docs/kubernetes.md sh":  withCluster,
 	"docs/pods.md sh":        withCluster,
 	"spec/go.md go":          "tests/node/docs/go_test.go",
-	"spec/runtime.md go":     "tests/node/docs/go_test.go",
 	"spec/go.md gomod":       "tests/node/docs/go_test.go",
 
 	"docs/troubleshooting.md sh":     "tests/node/docs/troubleshooting_test.go",

@@ -37,8 +37,8 @@ func TestPagesNameOneGoVersion(t *testing.T) {
 	}
 }
 
-// buildProgram builds the Go blocks of a page in another module, as spec/go.md says.
-func buildProgram(t *testing.T, page string) string {
+// buildProgram builds the source of a program in another module, as spec/go.md says.
+func buildProgram(t *testing.T, source string) string {
 	t.Helper()
 	root, err := filepath.Abs(repository)
 	netlab.Must(t, err)
@@ -48,7 +48,7 @@ func buildProgram(t *testing.T, page string) string {
 	for name, text := range map[string]string{
 		"go.mod":  tidied + "\n" + strings.Replace(Blocks(t, root+"/spec/go.md", "", "gomod"), "../mknet", root, 1),
 		"go.sum":  netlab.Run(t, "cat", root+"/go.sum"),
-		"main.go": Blocks(t, root+"/"+page, "", "go"),
+		"main.go": source,
 	} {
 		netlab.Must(t, os.WriteFile(dir+"/"+name, []byte(text), 0o600))
 	}
@@ -57,14 +57,15 @@ func buildProgram(t *testing.T, page string) string {
 }
 
 func TestGoProgram(t *testing.T) {
-	program := buildProgram(t, "spec/go.md")
+	program := buildProgram(t, Blocks(t, repository+"/spec/go.md", "", "go"))
 	netlab.Uplink(t, 1500)
 	install(t)
 	netlab.Contains(t, netlab.Run(t, program), "0 endpoints")
 }
 
+// Another module can import only public packages. tests/node/shim tests the runtime's restarts.
 func TestGoRuntime(t *testing.T) {
-	program := buildProgram(t, "spec/runtime.md")
+	program := buildProgram(t, read(t, repository+"/shim/examples/runtime/main.go"))
 	netlab.Uplink(t, 1500)
 	install(t)
 
@@ -105,7 +106,7 @@ func startRuntime(t *testing.T, program, launcher string) goRuntime {
 	cmd := exec.Command(program, "web", agent, "nsenter", "--net="+child.Path(), "sh", "-c", launcher, "sh", dir, agent)
 	started, err := process.Start(dir+"/log", cmd)
 	netlab.Must(t, err)
-	t.Cleanup(started.Kill)
+	t.Cleanup(func() { _ = started.Stop() }) // mustEnd checks the status
 	return goRuntime{started, child, dir + "/log"}
 }
 

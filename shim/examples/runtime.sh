@@ -1,0 +1,101 @@
+#!/bin/bash
+# A runtime for one child, with CNI and mk-shim. spec/runtime.md explains it.
+#
+# usage: runtime.sh NAME AGENT-URL LAUNCHER...
+#
+# The launcher boots the child, adds $CMDLINE to its kernel command line, and runs as long as the child.
+# SIGTERM and SIGINT stop the child. After SIGKILL the child lives on, and the same command resumes it.
+set -euo pipefail
+
+fail() {
+	printf '%s\n' "$1" >&2
+	exit 1
+}
+
+[[ $# -ge 3 && $1 =~ ^[a-z0-9][a-z0-9-]*$ ]] ||
+	fail "usage: runtime.sh NAME AGENT-URL LAUNCHER... (NAME has only a-z, 0-9 and -)"
+name=$1
+agent=$2
+launcher=("${@:3}")
+dir=/run/vms/$name
+netns=/run/netns/vm-$name
+export CNI_PATH=${CNI_PATH:-/opt/cni/bin}
+
+# Sends ADD or DEL. Code 11 means that mknetd is away or busy.
+cni() {
+	local config='{"cniVersion": "1.0.0", "name": "vms", "type": "mk-cni", "mode": "multikernel"}'
+	until reply=$(CNI_COMMAND=$1 CNI_CONTAINERID=$name CNI_NETNS=$netns CNI_IFNAME=eth0 \
+		PATH=$CNI_PATH mk-cni <<<"$config"); do
+		[[ $reply =~ \"code\":\ *11, ]] || fail "$1 has failed: $reply"
+		echo "waiting for mknetd: $reply" >&2
+		sleep 1
+	done
+}
+
+# The launcher's parent holds this lock. A PID alone could belong to another process by now.
+child_runs() { [[ -e $dir/running ]] && ! flock --nonblock "$dir/running" true; }
+
+# Adds the endpoint and starts the launcher. Each boot has another token and another sandbox generation.
+boot() {
+	mkdir -m 700 "$dir"
+	ip netns add "vm-$name"
+	cni ADD
+	mk-shim token "$dir/token"
+	token=$(od -An -v -tx1 "$dir/token" | tr -d ' \n')
+	cat /proc/sys/kernel/random/uuid >"$dir/generation"
+	local parent='echo $$ >"$0/pid"; "$@" 3>&-; echo "the launcher has ended with exit status $?" >&2'
+	( # a subshell, so that remove never waits for our own lock
+		flock 3
+		CMDLINE="mknet.sandbox=$name mknet.generation=$(<"$dir/generation") mknet.token=$token" \
+			setsid --fork sh -c "$parent" "$dir" "${launcher[@]}" </dev/null 9>&-
+	) 3>"$dir/running"
+}
+
+# Starts one shim after the other, and exits with the status of the child's job.
+carry() {
+	while child_runs; do
+		# Without the timeouts, a shim would dial a dead child for ever.
+		mk-shim run --events --runtime-pid $$ --netns "$netns" --agent "$agent" --token "$dir/token" \
+			--sandbox-id "$name" --sandbox-generation "$(<"$dir/generation")" \
+			--connect-timeout 2s --reconnect-timeout 2s >"$dir/events" &
+		code=0
+		wait $! || code=$?
+		last=$(tail -n 1 "$dir/events")
+		[[ $last != *'"cause":"gone"'* ]] || fail "the endpoint is gone"
+		[[ ! $last =~ \"exitStatus\":([0-9]+) ]] || exit "${BASH_REMATCH[1]}"
+		case $code in
+		0) exit 0 ;;
+		1 | 3 | 5 | 6 | 7 | 16 | 137) sleep 1 ;; # mknetd or the agent is away, or the shim was killed
+		*) fail "mk-shim has exited with status $code" ;;
+		esac
+	done
+	fail "the child has ended without the status of a job"
+}
+
+# Removes shim, child, endpoint and files. Any of them may be missing.
+remove() {
+	rm -f "$dir/generation" # first, so that no runtime resumes a dying child
+	for shim in $(jobs -pr); do
+		while kill "$shim" 2>/dev/null; do sleep 0.05; done
+	done
+	while child_runs; do
+		[[ ! -s $dir/pid ]] || kill -KILL -- "-$(<"$dir/pid")" || true
+		sleep 0.05
+	done
+	cni DEL
+	[[ ! -e $netns ]] || ip netns del "vm-$name"
+	rm -rf "$dir"
+}
+
+# One runtime for each name. Our commands inherit the lock, so this also waits for those of a killed runtime.
+install -d -m 700 /run/vms
+exec 9>"$dir.lock"
+flock 9
+
+trap 'trap "" TERM INT; exit 0' TERM INT # a second signal must not prevent the removal
+trap 'trap "" TERM INT; remove' EXIT
+if [[ ! -e $dir/generation ]] || ! child_runs; then
+	remove
+	boot
+fi
+carry

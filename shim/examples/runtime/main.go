@@ -1,0 +1,208 @@
+// Command runtime is a runtime for one child, with the shim in its own process. spec/runtime.md explains it.
+//
+//	runtime NAME AGENT-URL LAUNCHER...
+//
+// The launcher boots the child, adds $CMDLINE to its kernel command line, and runs as long as the child.
+// SIGTERM and SIGINT stop the child. After SIGKILL the child lives on, and the same command resumes it.
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"os/exec"
+	"os/signal"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"mknet/shim/mkshim"
+	"mknet/shim/session"
+	"mknet/spec/api"
+	"mknet/spec/client"
+	"mknet/spec/endpoint"
+)
+
+type child struct {
+	name, dir  string
+	attachment endpoint.Attachment
+	mknetd     *client.Client
+}
+
+func main() {
+	log.SetFlags(0)
+	if len(os.Args) < 4 || !regexp.MustCompile(`^[a-z0-9][a-z0-9-]*$`).MatchString(os.Args[1]) {
+		log.Fatal("usage: runtime NAME AGENT-URL LAUNCHER... (NAME has only a-z, 0-9 and -)")
+	}
+	status, err := run(os.Args[1], os.Args[2], os.Args[3:])
+	if err != nil {
+		log.Fatal(err)
+	}
+	os.Exit(status)
+}
+
+// run boots or resumes the child, and returns the status of its job.
+func run(name, agent string, launcher []string) (status int, err error) {
+	c := child{name: name, dir: "/run/vms/" + name}
+	c.attachment = endpoint.Attachment{Network: "vms", ContainerID: name, IfName: "eth0"}
+	c.mknetd, err = client.New(api.DefaultSocket)
+	if err != nil {
+		return 0, err
+	}
+	if err := os.MkdirAll("/run/vms", 0o700); err != nil {
+		return 0, err
+	}
+	owner, err := lock(c.dir+".lock", 0) // one runtime for each name
+	if err != nil {
+		return 0, err
+	}
+	defer owner.Close()
+
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
+	defer stop()
+	defer func() { err = errors.Join(err, c.remove(ctx)) }()
+	if c.read("generation") == "" || !c.runs() {
+		if err := c.remove(ctx); err != nil {
+			return 0, err
+		}
+		if err := c.boot(ctx, launcher); err != nil {
+			return 0, err
+		}
+	}
+	return c.carry(ctx, agent)
+}
+
+// boot adds the endpoint and starts the launcher. Each boot has another token and another sandbox generation.
+func (c child) boot(ctx context.Context, launcher []string) error {
+	generation := rand.Text()
+	token := session.NewToken()
+	request := api.ProvisionRequest{Sandbox: endpoint.Sandbox{ID: c.name, Generation: generation}}
+	request.Attachment = c.attachment
+	request.RequestID = generation // a repeated call gets the same endpoint
+	err := retry(ctx, func() (any, error) { return c.mknetd.Provision(context.Background(), request) })
+	if err != nil {
+		return err
+	}
+	if err := os.Mkdir(c.dir, 0o700); err != nil {
+		return err
+	}
+	if err := session.CreateTokenFile(c.dir+"/token", token); err != nil {
+		return err
+	}
+	if err := os.WriteFile(c.dir+"/generation", []byte(generation), 0o600); err != nil {
+		return err
+	}
+	running, err := lock(c.dir+"/running", 0)
+	if err != nil {
+		return err
+	}
+	defer running.Close()
+
+	const parent = `echo $$ >"$0/pid"; "$@" 3>&-; echo "the launcher has ended with exit status $?" >&2`
+	cmd := exec.Command("setsid", append([]string{"--fork", "sh", "-c", parent, c.dir}, launcher...)...)
+	cmdline := fmt.Sprintf("mknet.sandbox=%s mknet.generation=%s mknet.token=%x", c.name, generation, token[:])
+	cmd.Env = append(os.Environ(), "CMDLINE="+cmdline)
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
+	cmd.ExtraFiles = []*os.File{running}
+	return cmd.Run()
+}
+
+// carry runs one shim after the other, and returns the status of the child's job.
+func (c child) carry(ctx context.Context, agent string) (int, error) {
+	var last mkshim.Status
+	config := mkshim.Config{
+		Endpoint:  api.Selector{Attachment: c.attachment},
+		Sandbox:   endpoint.Sandbox{ID: c.name, Generation: c.read("generation")},
+		Agent:     agent,
+		TokenFile: c.dir + "/token",
+		// Without the timeouts, a shim would dial a dead child for ever.
+		ConnectTimeout:   2 * time.Second,
+		ReconnectTimeout: 2 * time.Second,
+		OnStatus: func(s mkshim.Status) {
+			last = s
+			log.Println(s.State, s.Address, s.Offline.Text)
+		},
+	}
+	for c.runs() {
+		err := mkshim.Run(ctx, config)
+		switch {
+		case last.ExitStatus != nil:
+			return *last.ExitStatus, nil
+		case ctx.Err() != nil:
+			return 0, nil
+		case last.Offline.Cause == "gone":
+			return 0, errors.New("the endpoint is gone")
+		}
+		switch mkshim.ExitCode(err) {
+		case 1, 3, 5, 6, 7, 16: // mknetd or the agent is away
+			time.Sleep(time.Second)
+		default:
+			return 0, err
+		}
+	}
+	return 0, errors.New("the child has ended without the status of a job")
+}
+
+// remove removes child, endpoint and files. Any of them may be missing.
+func (c child) remove(ctx context.Context) error {
+	if err := os.RemoveAll(c.dir + "/generation"); err != nil { // first, so that no runtime resumes a dying child
+		return err
+	}
+	for c.runs() {
+		if pid, err := strconv.Atoi(c.read("pid")); err == nil {
+			_ = syscall.Kill(-pid, syscall.SIGKILL) // it may have ended meanwhile
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+	request := api.DeleteRequest{Selector: api.Selector{Attachment: c.attachment}}
+	err := retry(ctx, func() (any, error) { return c.mknetd.Delete(context.Background(), request, nil) })
+	return errors.Join(err, os.RemoveAll(c.dir))
+}
+
+// runs reports whether the launcher's parent holds its lock. A PID alone could belong to another process by now.
+func (c child) runs() bool {
+	f, err := lock(c.dir+"/running", syscall.LOCK_NB)
+	if err == nil {
+		f.Close()
+	}
+	return errors.Is(err, syscall.EWOULDBLOCK)
+}
+
+// read returns the text of one of the child's files, or "" if it is missing.
+func (c child) read(file string) string {
+	text, _ := os.ReadFile(c.dir + "/" + file)
+	return strings.TrimSpace(string(text))
+}
+
+// lock opens and locks a file. The lock lasts until each process has closed that descriptor.
+func lock(path string, flags int) (*os.File, error) {
+	f, err := os.Create(path)
+	if err != nil {
+		return nil, err
+	}
+	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|flags); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+// retry repeats a call while mknetd is away or busy. ctx ends only the retries, because
+// nobody would know the result of an interrupted call.
+func retry(ctx context.Context, call func() (any, error)) error {
+	for {
+		_, err := call()
+		refusal, refused := errors.AsType[*api.Error](err)
+		temporary := errors.Is(err, client.ErrUnreachable) || (refused && refusal.Retryable)
+		if !temporary || ctx.Err() != nil {
+			return err
+		}
+		log.Println("waiting for mknetd:", err)
+		time.Sleep(time.Second)
+	}
+}
