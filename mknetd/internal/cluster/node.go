@@ -73,10 +73,11 @@ type Node struct {
 	monitor *tunnel.Monitor
 
 	// After Start, only reconcileLoop uses these.
-	memory    memory
-	stored    topology
-	wireGuard tunnel.WireGuard
-	verdicts  rangeVerdicts
+	memory      memory
+	stored      topology
+	wireGuard   tunnel.WireGuard
+	verdicts    rangeVerdicts
+	reachFailed bool // so the engine may have other ranges than memory
 
 	work   sync.WaitGroup
 	cancel context.CancelFunc

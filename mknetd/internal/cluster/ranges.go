@@ -101,10 +101,12 @@ func (n *Node) saveOtherRanges(ctx context.Context, others []tunnel.Node, reach 
 	seen := n.seenRanges()
 	unchanged := slices.Equal(ranges, n.memory.Others) && slices.Equal(ranges6, n.memory.Others6)
 	forgetsSeen := seen == nil && n.memory.Seen != nil
-	if unchanged && !forgetsSeen {
+	if unchanged && !forgetsSeen && !n.reachFailed {
 		return nil
 	}
-	if err := reach(ctx, slices.Concat(ranges, ranges6)); err != nil {
+	err := reach(ctx, slices.Concat(ranges, ranges6))
+	n.reachFailed = err != nil
+	if err != nil {
 		return err
 	}
 	n.memory.Others = ranges
