@@ -134,7 +134,7 @@ func (f *Firewall) closeResolvers(ctx context.Context, removed []endpoint.Genera
 	if !f.unclosed || len(removed) == 0 {
 		return nil
 	}
-	_, err := f.ensureShared(ctx)
+	err := f.rewriteShared(ctx)
 	if _, ok := errors.AsType[*TableError](err); ok {
 		err = nil // it must not block every DEL, and the next EnsureShared reports it
 	}

@@ -89,7 +89,8 @@ type Firewall struct {
 	// printed says how iptables prints a shared rule, if it differs from ours.
 	printed map[string]string
 
-	loopbackGuarded bool // see loopback_guard.go
+	lostNAT         []endpoint.Fault // see rewriteShared
+	loopbackGuarded bool             // see loopback_guard.go
 }
 
 // Open finds the host's iptables programs. It changes no rule.
@@ -212,6 +213,8 @@ func (f *Firewall) EnsureShared(ctx context.Context, up Uplinks, eps ...endpoint
 		// The rules were right for an earlier mknetd, or for the host as it was.
 		faults = slices.DeleteFunc(faults, func(f endpoint.Fault) bool { return f.Problem == otherRules })
 	}
+	faults = append(faults, f.lostNAT...)
+	f.lostNAT = nil
 	f.ensured = true
 	if err != nil {
 		return faults, err
@@ -237,9 +240,24 @@ func (f *Firewall) SetRemote(ctx context.Context, remote []netip.Prefix) error {
 // update writes the shared rules after their settings have changed. A refused table is
 // no error here: the next EnsureShared reports it.
 func (f *Firewall) update(ctx context.Context) error {
-	_, err := f.ensureShared(ctx)
+	err := f.rewriteShared(ctx)
 	if OpensNothing(err) {
 		return nil
+	}
+	return err
+}
+
+// rewriteShared writes the shared rules for changed settings. If that also repairs NAT, it keeps the faults for the
+// next EnsureShared, whose caller deletes the flows that have begun without NAT.
+func (f *Firewall) rewriteShared(ctx context.Context) error {
+	faults, err := f.ensureShared(ctx)
+	lost := slices.DeleteFunc(faults, func(fault endpoint.Fault) bool {
+		text := fault.String()
+		isNew := fault.Problem == otherRules || strings.Contains(text, portsChain) || strings.Contains(text, hairpinChain)
+		return isNew || !strings.HasPrefix(fault.Object, "nat ")
+	})
+	if len(lost) > 0 {
+		f.lostNAT = lost
 	}
 	return err
 }

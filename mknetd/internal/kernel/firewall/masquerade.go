@@ -94,7 +94,7 @@ func (f *Firewall) writePorts(ctx context.Context, p Ports) error {
 
 // ensureNAT repairs the shared rules. It ignores refusals of other tables than nat.
 func (f *Firewall) ensureNAT(ctx context.Context) error {
-	_, err := f.ensureShared(ctx)
+	err := f.rewriteShared(ctx)
 	if failed, ok := errors.AsType[*TableError](err); ok && !slices.Contains(failed.Tables, "nat") {
 		return nil
 	}
