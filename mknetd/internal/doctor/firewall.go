@@ -11,6 +11,7 @@ import (
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 )
 
@@ -34,9 +35,9 @@ func checkDenials(ctx context.Context, n *Input) (found []Finding) {
 		return found
 	}
 	direct := slices.DeleteFunc(slices.Clone(n.endpoints), func(ep endpoint.Endpoint) bool { return !ep.Mode.IsPod() || ep.Bandwidth != nil })
-	for _, d := range firewall.Bypassed(ctx, direct) {
+	for _, d := range firewall.Bypassed(ctx, n.inFlavour, direct) {
 		found = append(found, Finding{
-			What: fmt.Sprintf("packets between pods, such as from %s to %s, bypass a rule of the host's firewall: -A %s %s", Name(d.Endpoints[0]), Name(d.Endpoints[1]), d.Chain, d.Rule),
+			What: fmt.Sprintf("packets between pods, such as from %s to %s, bypass a rule of the host's firewall: -A %s %s", records.Name(d.Endpoints[0]), records.Name(d.Endpoints[1]), d.Chain, d.Rule),
 			Do: "if the rule is only about other machines, add their interface to it. Otherwise set podPath: host in " +
 				n.ConfigAt + " and " + restartDaemon(),
 		})

@@ -43,11 +43,14 @@ func (f *Firewall) audit(
 		return nil, err
 	}
 	f.compare(v, eps, faults)
-	lines := script{}
-	for _, name := range v.tidy(lines) {
+	changed, err := f.adopt(ctx, v)
+	for _, name := range changed {
 		removed = append(removed, f.fault(placeOf(name), "rules are doubled or not ours"))
 	}
-	f.trees = f.treesOf(v)
+	if err != nil {
+		return removed, err
+	}
+	lines := script{}
 	for _, g := range v.owners() {
 		if !recorded(g) {
 			f.trees.remove(lines, g)

@@ -9,10 +9,11 @@ import (
 
 // Bypassed returns the denials below FORWARD that name a pod, and would match packets between
 // two of these pods. The direct path does not show them such packets, so counters and probes tell nothing.
-func Bypassed(ctx context.Context, pods []endpoint.Endpoint) (found []Denial) {
+// inFlavour is that of Denials.
+func Bypassed(ctx context.Context, inFlavour func(command string) string, pods []endpoint.Endpoint) (found []Denial) {
 	for _, f := range bothFamilies {
 		if senders := waysOf(pods, f, sending); len(senders) > 1 {
-			found = append(found, bypassed(ctx, Command(f), "FORWARD", senders, waysOf(pods, f, receiving))...)
+			found = append(found, bypassed(ctx, inFlavour(Command(f)), "FORWARD", senders, waysOf(pods, f, receiving))...)
 		}
 	}
 	return found

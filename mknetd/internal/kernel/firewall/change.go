@@ -114,7 +114,7 @@ func (f *Firewall) applyLocked(ctx context.Context, changes ...change) error {
 // writeChanges writes the lines and the changes with one call.
 func (f *Firewall) writeChanges(ctx context.Context, lines script, changes []change) (err error) {
 	defer func() { f.noteResult(ctx, err) }()
-	s, err := f.load(ctx, lines)
+	s, err := f.load(ctx)
 	if err != nil {
 		return err
 	}

@@ -116,7 +116,8 @@ func (d dialect) faultsOf(ep endpoint.Endpoint, v view, foreign map[string]strin
 		}
 	}
 	own := placeOf(ep.Generation.Chain())
-	if have, want := v[own.chain], d.chainRules(ep); !slices.Equal(have, want) {
+	have := v[own.chain]
+	if want := d.chainRules(ep); !slices.Equal(have, want) {
 		found = append(found, d.fault(own, fmt.Sprintf("has the rules %q, want %q", have, want)))
 	}
 	return found

@@ -38,7 +38,7 @@ func TestAChangeOfResolversTakesOneCall(t *testing.T) {
 	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
 		runIn(t, f, "nft", func(t *testing.T, flavour string) {
 			dir, l := t.TempDir(), newLab(t, flavour)
-			_, err := l.fw.Owners(ctx(t)) // as at the start of mknetd
+			_, _, err := l.fw.Audit(ctx(t), nil, nil) // as at the start of mknetd
 			netlab.Must(t, err)
 			netlab.Must(t, os.WriteFile(dir+"/restore", []byte("#!/bin/sh\necho >>"+dir+"/calls\nexec "+l.fw.restore+` "$@"`), 0o755))
 			l.fw.restore = dir + "/restore"

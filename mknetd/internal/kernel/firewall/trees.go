@@ -152,17 +152,30 @@ func (f *Firewall) readByName(ctx context.Context, wanted func(name string) bool
 	return v, nil
 }
 
-// load returns the trees. If it has to read them, it adds the lines of tidy, which the caller must write.
-func (f *Firewall) load(ctx context.Context, out script) (*trees, error) {
-	if f.trees == nil {
-		v, err := f.readByName(ctx, isInTrees)
-		if err != nil {
-			return nil, err
-		}
-		v.tidy(out)
-		f.trees = f.treesOf(v)
+// load reads the trees, unless it remembers them.
+func (f *Firewall) load(ctx context.Context) (*trees, error) {
+	if f.trees != nil {
+		return f.trees, nil
 	}
-	return f.trees, nil
+	v, err := f.readByName(ctx, isInTrees)
+	if err != nil {
+		return nil, err
+	}
+	_, err = f.adopt(ctx, v)
+	return f.trees, err
+}
+
+// adopt tidies the chains of a reading, and remembers them as the trees. It returns the changed chains. That takes a
+// call of its own, because iptables-nft 1.8.9 cannot delete a rule from a chain that the same call has rewritten.
+func (f *Firewall) adopt(ctx context.Context, v view) (changed []string, _ error) {
+	f.trees = nil
+	lines := script{}
+	changed = v.tidy(lines)
+	if err := f.write(ctx, lines); err != nil {
+		return changed, err
+	}
+	f.trees = f.treesOf(v)
+	return changed, nil
 }
 
 // commit writes the lines that have changed the trees.
