@@ -139,6 +139,7 @@ func (e *Engine) repair(
 	ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace, rules bool,
 ) (left []endpoint.Fault, err error) {
 	var errs []error
+	unguarded := false
 	for i, o := range e.reconciledObjects(ep, ns) {
 		if o.Kind == kindRules && !rules {
 			continue
@@ -158,7 +159,7 @@ func (e *Engine) repair(
 			continue
 		}
 		e.counts.Found(metrics.ByAudit, found)
-		if o.Device {
+		if o.Device || (unguarded && setsHostLinkUp(o)) {
 			left = append(left, found...)
 			continue
 		}
@@ -167,6 +168,7 @@ func (e *Engine) repair(
 		repaired.At(crashLabel(i, o))
 		if err != nil {
 			left = append(left, found...)
+			unguarded = unguarded || o.Guard
 			errs = append(errs, fmt.Errorf("repair %s: %w", o, err))
 			continue
 		}

@@ -53,6 +53,7 @@ func (e *Engine) objects(ep endpoint.Endpoint, ns *netns.Namespace) []kernel.Obj
 			Kind:   kindRules,
 			Name:   ep.Generation.Chain(),
 			Where:  endpoint.InHost,
+			Guard:  true,
 			Create: func(ctx context.Context) error { return e.addRules(ctx, ep) },
 			Ensure: func(ctx context.Context) error { return e.firewall.Add(ctx, ep) },
 			Remove: func(ctx context.Context) error { return e.firewall.Remove(ctx, ep.Generation) },
@@ -67,6 +68,11 @@ func (e *Engine) objects(ep endpoint.Endpoint, ns *netns.Namespace) []kernel.Obj
 }
 
 const kindRules = "iptables"
+
+// setsHostLinkUp reports whether the object lets the endpoint's packets into the host.
+func setsHostLinkUp(o kernel.Object) bool {
+	return o.Kind == links.KindUp && o.Where == endpoint.InHost
+}
 
 // ensureAll makes new objects in order, and stops at the first error. A lone ADD starts
 // iptables at once, and waits for it at the rules' place. Many ADDs gain more from sharing a call.
@@ -107,11 +113,16 @@ func crashLabel(i int, o kernel.Object) string {
 	return fmt.Sprintf("%02d-%s-%s", i, o.Kind, o.Where)
 }
 
-// removeAll removes all objects in reverse order. It does not stop at errors.
+// removeAll removes all objects in reverse order. It does not stop at errors, but a link that stays keeps its guards.
 func (e *Engine) removeAll(ctx context.Context, ep endpoint.Endpoint, all []kernel.Object) error {
 	var errs []error
+	linkStays := false
 	for i, o := range slices.Backward(all) {
+		if o.Guard && linkStays {
+			continue
+		}
 		if err := e.recovered(ctx, o.Remove); err != nil {
+			linkStays = linkStays || setsHostLinkUp(o)
 			errs = append(errs, fmt.Errorf("remove %s: %w", o, err))
 		} else {
 			e.objectEvent(slog.LevelDebug, "removed", ep, o)

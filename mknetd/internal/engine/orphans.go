@@ -84,16 +84,6 @@ func (j *janitor) orphans(ctx context.Context, records []endpoint.Endpoint) (lis
 	if err != nil {
 		return nil, fmt.Errorf("look for rules of unknown endpoints: %w", err)
 	}
-	for _, g := range owners {
-		if !recorded[g] {
-			list = append(list, orphan{
-				kind:       kindRules,
-				name:       g.Chain(),
-				generation: g,
-				remove:     func(ctx context.Context) error { return j.firewall.Remove(ctx, g) },
-			})
-		}
-	}
 	objects, err := j.links.Owned()
 	if err != nil {
 		return nil, fmt.Errorf("list our links: %w", err)
@@ -107,6 +97,16 @@ func (j *janitor) orphans(ctx context.Context, records []endpoint.Endpoint) (lis
 				name:       o.Name,
 				generation: o.Generation,
 				remove:     func(ctx context.Context) error { return j.links.RemoveOwned(ctx, o) },
+			})
+		}
+	}
+	for _, g := range owners { // after the links, which they guard
+		if !recorded[g] {
+			list = append(list, orphan{
+				kind:       kindRules,
+				name:       g.Chain(),
+				generation: g,
+				remove:     func(ctx context.Context) error { return j.firewall.Remove(ctx, g) },
 			})
 		}
 	}

@@ -22,7 +22,7 @@ type routedLinks struct {
 
 func (r routedLinks) Conflict(ep endpoint.Endpoint, _ []links.Range) error {
 	if slices.Contains(r.routed, ep.Address) {
-		return links.ErrForeign
+		return &links.OccupiedError{Address: ep.Address, Range: links.Single(ep.Address)}
 	}
 	return nil
 }
@@ -109,4 +109,18 @@ func TestAllocatorGivesALeaseToOnePod(t *testing.T) {
 	if _, err := add(lease.ID); err == nil {
 		t.Error("a second pod got the lease")
 	}
+}
+
+func TestLeasesSkipRoutedAddresses(t *testing.T) {
+	pool := smallPools().PodPools[0]
+	routed := pool.At(1)
+	a := smallAllocator(t, routed)
+	for range pool.Slots() - 1 {
+		lease, err := a.Allocate(t.Context(), api.LeaseRequest{}, endpoint.Process{})
+		if err != nil || lease.Address == routed {
+			t.Fatalf("got %s, %v; want a usable address", lease.Address, err)
+		}
+	}
+	_, err := a.Allocate(t.Context(), api.LeaseRequest{}, endpoint.Process{})
+	netlab.Contains(t, fmt.Sprint(err), "no other free address", routed.String())
 }

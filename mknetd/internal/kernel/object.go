@@ -14,6 +14,7 @@ import (
 type Object struct {
 	Kind, Name, Where string
 	Device            bool // a shim may have it open, so do not make it again
+	Guard             bool // it checks packets, so the link must not be up without it
 	Ensure            func(context.Context) error
 	Check             func(context.Context) ([]endpoint.Fault, error)
 	Remove            func(context.Context) error

@@ -179,6 +179,7 @@ func (m *Manager) ObjectsOf(ep endpoint.Endpoint) []kernel.Object {
 		Kind:   kindPolicy,
 		Name:   name,
 		Where:  endpoint.InHost,
+		Guard:  true,
 		Ensure: func(context.Context) error { return m.enforcer.SetEndpoint(entry) },
 		Remove: func(context.Context) error {
 			defer m.flows.End(entry.ID)
@@ -201,6 +202,7 @@ func (m *Manager) ObjectsOf(ep endpoint.Endpoint) []kernel.Object {
 		Kind:   "bpf",
 		Name:   name,
 		Where:  endpoint.InHost,
+		Guard:  true,
 		Ensure: func(context.Context) error { return dp.Ensure(ep) },
 		Create: func(context.Context) error { return dp.Attach(ep, m.links.IndexOf(ep)) },
 		Remove: func(context.Context) error {

@@ -129,6 +129,7 @@ func (c *Call) report(ctx context.Context) error {
 func (c *Call) release(ctx context.Context) error {
 	bound, failed := c.bySandbox(ctx)
 	for _, ep := range bound {
+		c.Name = records.Name(ep)
 		var err error
 		if c.Method == "RELEASE" && ep.Namespace.Owned {
 			_, err = c.engine.Release(ctx, api.ReleaseRequest{Generation: ep.Generation, Sandbox: c.in.sandbox()}, c.peer)

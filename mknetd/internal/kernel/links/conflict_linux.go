@@ -30,7 +30,8 @@ func (e *OccupiedError) Unwrap() error { return ErrForeign }
 // route wider than the address's range does not count. It is fast enough for each ADD;
 // call it before you make the endpoint's objects.
 func (h *Host) Conflict(ep endpoint.Endpoint, ranges []Range) error {
-	ranges = append(slices.Clone(ranges), Range{Prefix: ep.Subnet}, Range{Prefix: ep.IPv6.Subnet}) // the subnets of an IPAM plugin
+	// The subnets of an IPAM plugin count too.
+	ranges = append(slices.Clone(ranges), Range{Prefix: ep.Subnet}, Range{Prefix: ep.IPv6.Subnet})
 	s := h.brief()
 	for _, addr := range claimedAddresses(ep, ranges) {
 		r, err := s.lookup(addr)

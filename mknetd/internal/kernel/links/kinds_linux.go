@@ -36,7 +36,7 @@ var (
 // Other objects.
 var (
 	// upKind brings a device up. Its removal deletes the device, so that no packet passes after the firewall rules go.
-	upKind      = newKind("link", ensureUp, checkUp, removeUp, asLink)
+	upKind      = newKind(KindUp, ensureUp, checkUp, removeUp, asLink)
 	macKind     = newKind("mac", ensureMAC, checkMAC, goesWithDevice, asLink)
 	sysctlKind  = newKind(KindSysctl, ensureEitherSysctl, checkSysctl, goesWithDevice, asSysctl)
 	addressKind = newKind("address", ensureAddress, checkAddress, goesWithDevice, asAddress)
@@ -99,3 +99,6 @@ func newNumberKind[T int | uint32](
 	n := numberAttribute[T]{format, attribute, set}
 	return newKind(name, n.ensure, n.check, goesWithDevice, asLink)
 }
+
+// KindUp is the kind of the step that sets a link up.
+const KindUp = "link"

@@ -185,6 +185,9 @@ func (o *Object) ourRoute(have netlink.Route, link netlink.Link) bool {
 	return have.LinkIndex == link.Attrs().Index
 }
 
+// HiddenRoute begins the problem of a route that no repair can bring back.
+const HiddenRoute = "hidden by a foreign route: "
+
 func checkRoute(o *Object, s nsHandle, link netlink.Link) ([]string, error) {
 	if o.inPod() {
 		return checkPodRoute(o, s, link)
@@ -204,7 +207,7 @@ func checkRoute(o *Object, s nsHandle, link netlink.Link) ([]string, error) {
 	case s.ns == nil && ipnet.Prefix(have.Dst).Bits() <= o.Prefix.Bits() && ipnet.Prefix(have.Dst) != o.Prefix:
 		return []string{"missing"}, nil // the kernel found a wider route instead
 	}
-	return []string{"hidden by a foreign route: " + s.describe(*have)}, nil
+	return []string{HiddenRoute + s.describe(*have)}, nil
 }
 
 // removeRoute removes unreachable routes. The kernel removes all others with their
