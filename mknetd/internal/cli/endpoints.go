@@ -13,6 +13,7 @@ import (
 
 	"mknet/mknetd/internal/doctor"
 	"mknet/mknetd/internal/kernel/conntrack"
+	"mknet/mknetd/internal/records"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -166,7 +167,7 @@ func (p *Program) listEndpoints(ctx context.Context, c *client.Client, list []en
 		fmt.Fprintln(w)
 		for _, ep := range list {
 			shim := facts.shim(ctx, ep)
-			name := doctor.Name(ep)
+			name := records.Name(ep)
 			if form == "wide" {
 				name = wholeName(ep)
 			} else if len(name) > 28 {

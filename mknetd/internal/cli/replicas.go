@@ -7,27 +7,27 @@ import (
 	"slices"
 
 	"mknet/internal/traits"
-	"mknet/mknetd/internal/doctor"
 	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/records"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
 )
 
-// wholeName is like doctor.Name, but never shortens a container ID.
+// wholeName is like records.Name, but never shortens a container ID.
 func wholeName(ep endpoint.Endpoint) string {
 	if ep.Pod.Name == "" && ep.Pod.Namespace == "" {
 		return quote.Visible(ep.ContainerID)
 	}
 	ep.Pod.Name = ep.PodName()
-	return quote.Visible(doctor.Name(ep))
+	return quote.Visible(records.Name(ep))
 }
 
 // labels returns a short name for each endpoint, as NAME@ADDRESS if several share it.
 func labels(list []endpoint.Endpoint) []string {
 	names, users := make([]string, len(list)), map[string]int{}
 	for i, ep := range list {
-		names[i] = quote.Visible(doctor.Name(ep))
+		names[i] = quote.Visible(records.Name(ep))
 		users[names[i]]++
 	}
 	for i, ep := range list {

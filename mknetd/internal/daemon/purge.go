@@ -10,8 +10,8 @@ import (
 	"mknet/mknetd/internal/cluster"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/containers"
-	"mknet/mknetd/internal/doctor"
 	"mknet/mknetd/internal/legacy/migrate"
+	"mknet/mknetd/internal/records"
 	"mknet/mknetd/internal/restart"
 	"mknet/spec/endpoint"
 )
@@ -64,7 +64,7 @@ func checkUnused(users []endpoint.Endpoint, damaged int) error {
 	}
 	var names []string
 	for _, ep := range users[:min(len(users), maxNames)] {
-		names = append(names, doctor.Name(ep))
+		names = append(names, records.Name(ep))
 	}
 	if len(names) < total {
 		names = append(names, "...")

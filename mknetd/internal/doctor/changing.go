@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/cure"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -22,7 +23,7 @@ func checkUnfinished(_ context.Context, n *Input) []Finding {
 	if len(stuck) == 0 {
 		return nil
 	}
-	return one(fmt.Sprintf("an endpoint stays %s: %s", stuck[0].State, more(Name(stuck[0]), len(stuck))),
+	return one(fmt.Sprintf("an endpoint stays %s: %s", stuck[0].State, more(records.Name(stuck[0]), len(stuck))),
 		cure.ReadLog())
 }
 

@@ -10,6 +10,7 @@ import (
 	"mknet/internal/offline"
 	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/records"
 	"mknet/mknetd/internal/system/process"
 	"mknet/spec/endpoint"
 )
@@ -136,7 +137,7 @@ func checkChildren(ctx context.Context, n *Input) (found []Finding) {
 	for _, problem := range problems {
 		first := affected[problem][0]
 		ep := n.endpoints[first]
-		what := problem.what + ": " + more(Name(ep), len(affected[problem]))
+		what := problem.what + ": " + more(records.Name(ep), len(affected[problem]))
 		if reason := statuses[first].Offline.Text; reason != "" {
 			what += ": " + quote.Line(reason)
 		}

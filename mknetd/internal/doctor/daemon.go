@@ -14,6 +14,7 @@ import (
 	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/records"
 	"mknet/mknetd/internal/restart"
 	"mknet/spec/api"
 	"mknet/spec/delqueue"
@@ -143,6 +144,9 @@ func checkObjects(_ context.Context, n *Input) []Finding {
 		}
 		f := Finding{Do: "mknetd repairs it " + when + "; if it comes back, another program removes it: " + inspect}
 		switch {
+		case c.orphan && c.kind == "iptables":
+			f.What = "rules of a deleted endpoint are back, perhaps from saved rules: " + more(first.Object, count)
+			f.Do = "mknetd removes them " + when + "; check that with: " + inspect
 		case c.orphan:
 			f.What = fmt.Sprintf("left by an earlier mknetd: %s %s", c.kind, more(first.Object, count))
 			f.Do = "to remove it, " + restartDaemon()
@@ -168,6 +172,10 @@ func checkObjects(_ context.Context, n *Input) []Finding {
 		default:
 			f.What = fmt.Sprintf("%s %s: %s", c.kind, more(first.Object, count), first.Problem)
 		}
+		if strings.HasPrefix(first.Problem, links.HiddenRoute) {
+			f.Do = "remove the foreign route or address, or make the container again. To see it: " + inspect
+		}
+		f.What += n.degradedAmong(groups[c])
 		found = append(found, f)
 	}
 	return found
@@ -177,23 +185,30 @@ func checkObjects(_ context.Context, n *Input) []Finding {
 func (n *Input) name(g endpoint.Generation) string {
 	for _, ep := range n.endpoints {
 		if ep.Generation == g {
-			return Name(ep)
+			return records.Name(ep)
 		}
 	}
 	return g.Short()
 }
 
-// Name returns the endpoint's pod or, without one, its shortened container ID.
-func Name(ep endpoint.Endpoint) string {
-	name := ep.ContainerID
-	if len(name) > 20 {
-		name = name[:12]
+// degradedAmong names the degraded endpoints that have these differences, as the end of a finding.
+func (n *Input) degradedAmong(list []api.Difference) string {
+	const most = 10
+	differs := map[endpoint.Generation]bool{}
+	for _, d := range list {
+		differs[d.Generation] = true
 	}
-	if ep.Pod.Name != "" {
-		name = ep.Pod.Name
+	var names []string
+	for _, ep := range n.endpoints {
+		if differs[ep.Generation] && len(ep.Degraded) > 0 {
+			names = append(names, records.Name(ep))
+		}
 	}
-	if ep.Pod.Namespace != "" {
-		name = ep.Pod.Namespace + "/" + name
+	if len(names) == 0 {
+		return ""
 	}
-	return name
+	if len(names) > most {
+		names = append(names[:most], fmt.Sprintf("and %d more", len(names)-most))
+	}
+	return "; degraded: " + strings.Join(names, ", ")
 }

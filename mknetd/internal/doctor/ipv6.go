@@ -9,6 +9,7 @@ import (
 	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/records"
 	"mknet/mknetd/internal/restart"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -104,7 +105,7 @@ func (n *Input) oldAgents(ctx context.Context, dual []endpoint.Endpoint) []Findi
 	if len(without) == 0 {
 		return nil
 	}
-	return one(fmt.Sprintf("a child kernel has IPv4 only: %s: %s", more(Name(without[0]), len(without)), why), "nothing if it needs no IPv6. Otherwise correct that, and start the child again: "+
+	return one(fmt.Sprintf("a child kernel has IPv4 only: %s: %s", more(records.Name(without[0]), len(without)), why), "nothing if it needs no IPv6. Otherwise correct that, and start the child again: "+
 		n.showCommand(without[0].Generation))
 }
 
@@ -126,7 +127,7 @@ func (n *Input) openACLs(ctx context.Context, dual []endpoint.Endpoint) (found [
 			users := slices.DeleteFunc(slices.Clone(dual), func(ep endpoint.Endpoint) bool { return !slices.Contains(attached[ep.Address], o.Key().String()) })
 			if gaps := policy.FamilyGaps(o); len(gaps) > 0 && len(users) > 0 {
 				found = append(found, Finding{
-					What: fmt.Sprintf("%s can pass a denial in the other family: %s", more(Name(users[0]), len(users)), gaps[0]),
+					What: fmt.Sprintf("%s can pass a denial in the other family: %s", more(records.Name(users[0]), len(users)), gaps[0]),
 					Do:   "correct the document: " + n.mknetd("policy", "get", o.Key().String()),
 				})
 			}

@@ -15,6 +15,7 @@ import (
 	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/names/resolver"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -118,7 +119,7 @@ func (n *Input) nameAll(addresses []netip.Addr) string {
 	first := slices.MinFunc(addresses, netip.Addr.Compare)
 	for _, ep := range n.endpoints {
 		if ep.Address == first {
-			return more(Name(ep), len(addresses))
+			return more(records.Name(ep), len(addresses))
 		}
 	}
 	return more(first.String(), len(addresses))

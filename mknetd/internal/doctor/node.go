@@ -20,6 +20,7 @@ import (
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 )
 
@@ -50,7 +51,7 @@ func checkConnections(_ context.Context, n *Input) (found []Finding) {
 		for _, a := range ep.Addresses() { // the limit holds for each family
 			if limit := n.Config.ConnectionLimit; limit > 0 && count[a] >= limit {
 				found = append(found, Finding{
-					What: fmt.Sprintf("%s has reached its connection limit, so new ones fail: %d", Name(ep), count[a]),
+					What: fmt.Sprintf("%s has reached its connection limit, so new ones fail: %d", records.Name(ep), count[a]),
 					Do:   "set a larger connectionLimit, or look where they go: " + cure.AsRoot("conntrack -L -s "+a.String()),
 				})
 			}
@@ -79,7 +80,7 @@ func (n *Input) fragmentFindings(f endpoint.Family, memory, filter string) (foun
 	for _, ep := range n.endpoints {
 		if own := used[ep.Address]; own > 0 && own > free-datapath.LargestDatagram {
 			found = append(found, Finding{
-				What: fmt.Sprintf("%s has used up its share of the memory for fragments, so its large datagrams are lost", Name(ep)),
+				What: fmt.Sprintf("%s has used up its share of the memory for fragments, so its large datagrams are lost", records.Name(ep)),
 				Do:   "look at the fragments that it sends: " + cure.AsRoot("tcpdump -ni "+ep.HostLink+" "+quote.Word(filter)),
 			})
 		}
@@ -104,7 +105,7 @@ func checkNeighbours(_ context.Context, n *Input) (found []Finding) {
 			// An earlier endpoint may have had the address.
 			if at := dropped[ep.Address]; at.After(ep.CreatedAt) && time.Since(at) < 10*time.Minute {
 				found = append(found, Finding{
-					What: fmt.Sprintf("%s has used up its share of the %s table of neighbours, as a scan does, so some of its packets were dropped %s ago", Name(ep), f, time.Since(at).Round(time.Second)),
+					What: fmt.Sprintf("%s has used up its share of the %s table of neighbours, as a scan does, so some of its packets were dropped %s ago", records.Name(ep), f, time.Since(at).Round(time.Second)),
 					Do:   do,
 				})
 			}

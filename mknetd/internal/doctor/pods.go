@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/netns"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 )
 
@@ -32,7 +33,7 @@ func checkPods(ctx context.Context, n *Input) (found []Finding) {
 	}
 	for _, fault := range faults {
 		found = append(found, Finding{
-			What: "the interface inside a pod " + fault + ": " + more(Name(cut[fault][0]), len(cut[fault])),
+			What: "the interface inside a pod " + fault + ": " + more(records.Name(cut[fault][0]), len(cut[fault])),
 			Do: "nothing if its owner wants that. Otherwise start the container again, because mknetd repairs only the host's side: " +
 				n.showCommand(cut[fault][0].Generation),
 		})

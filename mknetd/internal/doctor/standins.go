@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 
+	"mknet/mknetd/internal/records"
 	"mknet/mknetd/internal/system/hostdns"
 	"mknet/spec/endpoint"
 )
@@ -105,7 +106,7 @@ func (n *Input) usersOf(f endpoint.Family) []endpoint.Endpoint {
 // nameAffected names the first endpoint with a detail, and counts the others. It names stand-ins only if no
 // real endpoint comes before them.
 func nameAffected(list []endpoint.Endpoint, detail string) string {
-	name := Name(list[0])
+	name := records.Name(list[0])
 	if detail != "" {
 		name += " (" + detail + ")"
 	}

@@ -61,7 +61,7 @@ func (n *Input) about(what, do string, matches func(endpoint.Endpoint) bool) []F
 	if len(list) == 0 {
 		return nil
 	}
-	return one("after the upgrade, "+what+": "+more(Name(list[0]), len(list)),
+	return one("after the upgrade, "+what+": "+more(records.Name(list[0]), len(list)),
 		do+": "+n.showCommand(list[0].Generation))
 }
 

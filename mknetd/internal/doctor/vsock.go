@@ -10,6 +10,7 @@ import (
 
 	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/kernel/netns"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 )
 
@@ -45,7 +46,7 @@ func checkVsock(ctx context.Context, n *Input) []Finding {
 	}
 	return one(
 		fmt.Sprintf("a child kernel can reach vsock listeners of the host, whatever its policy says: %s reaches %s",
-			more(Name(children[0]), len(children)), listeners),
+			more(records.Name(children[0]), len(children)), listeners),
 		"stop the listeners that no child may use; `"+cure.AsRoot("ss --vsock -lp")+"` lists them. "+
 			"Since Linux 7.0, mknetd child run can give a child on "+
 			"vhost_vsock a private vsock: see {vhostfd} in its help")
@@ -55,7 +56,7 @@ func checkVsock(ctx context.Context, n *Input) []Finding {
 func (n *Input) sharesVsock(ctx context.Context, ep endpoint.Endpoint) (bool, error) {
 	shim := n.askShim(ctx, ep, replyWait)
 	if shim.State == "hangs" || shim.State == "alive" {
-		return false, fmt.Errorf("the shim of %s does not tell its transport", Name(ep))
+		return false, fmt.Errorf("the shim of %s does not tell its transport", records.Name(ep))
 	}
 	if !strings.HasPrefix(shim.agent, "vsock:") {
 		return false, nil
