@@ -29,7 +29,7 @@ for folder in docs docs/reference spec; do # an earlier release may have had oth
 done
 # The pages keep their paths, so that their links work.
 for page in *.md docs/*.md docs/reference/*.md docs/*.svg docs/pictures/*.svg spec/*.md spec/api/openapi.yaml \
-	tests/bench/README.md tests/slow/multikernel/README.md \
+	tests/bench/README.md tests/slow/multikernel/README.md shim/examples/runtime.sh shim/examples/runtime/main.go \
 	deploy/*.yaml deploy/chart/values.yaml deploy/haproxy.cfg deploy/kernel.config; do
 	install -D -m 644 "$page" "$to$prefix/share/doc/mknet/$page"
 done

@@ -16,7 +16,6 @@ chmod 755 "$root"
 
 DESTDIR=$root PREFIX=/usr "$tree/deploy/install.sh"
 rm -r "${root:?}/usr/bin" # postinst makes the link
-(cd "$tree" && cp -r --parents shim/examples "$root/usr/share/doc/mknet") # spec/runtime.md links them
 gzip -9n <"$tree/CHANGELOG.md" >"$root/usr/share/doc/mknet/changelog.gz"
 size=$(du -sk --apparent-size "$root" | cut -f1)
 install -D -m 755 -t "$root/DEBIAN" "$tree"/deploy/debian/p*

@@ -46,7 +46,7 @@ type CountersReport struct {
 
 // Offline says why a child has no network although a shim has attached.
 type Offline struct {
-	Cause string `json:"cause"` // "unreached", "stopped", "link", "rebooted", "exited" or "failed"; expect more
+	Cause string `json:"cause"` // "unreached", "stopped", "link", "rebooted", "exited", "gone" or "failed"; expect more
 	Text  string `json:"text"`  // for people; the child may have chosen it
 }
 
