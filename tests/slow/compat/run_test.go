@@ -153,14 +153,15 @@ func playScripts(t *testing.T, n *node.Node, judge func(s runScript, got, messag
 }
 
 // changesSince returns the sections of spec/old-releases.md that a user of this release reads. No script may change
-// after 0.7, so the newer section of docs/upgrade.md excuses nothing.
+// after 0.7, so the newer sections excuse nothing.
 func changesSince(t *testing.T, release string) string {
 	page, err := os.ReadFile("../../../spec/old-releases.md")
 	netlab.Must(t, err)
 	version, err := os.ReadFile(source(t, release) + "/VERSION")
 	netlab.Must(t, err)
 	heading := strings.TrimSpace(string(version)) + "\n"
-	sections := strings.Split(string(page), "\n## Changes since ")[1:] // the newest is first
+	_, older, _ := strings.Cut(string(page), "\n## Changes since 0.7")
+	sections := strings.Split(older, "\n## Changes since ")[1:] // the newest is first
 	for i, section := range sections {
 		if strings.HasPrefix(section, heading) {
 			return strings.Join(sections[:i+1], "\n")
