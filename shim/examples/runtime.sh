@@ -35,6 +35,14 @@ cni() {
 # The launcher's parent holds this lock. A PID alone could belong to another process by now.
 child_runs() { [[ -e $dir/running ]] && ! flock --nonblock "$dir/running" true; }
 
+shim_runs() { [[ -n $(jobs -pr) ]]; }
+
+stop_shim() {
+	for shim in $(jobs -pr); do
+		while kill "$shim" 2>/dev/null; do sleep 0.05; done
+	done
+}
+
 # Adds the endpoint and starts the launcher. Each boot has another token and another sandbox generation.
 boot() {
 	mkdir -m 700 "$dir"
@@ -54,18 +62,20 @@ boot() {
 # Starts one shim after the other, and exits with the status of the child's job.
 carry() {
 	while child_runs; do
-		# Without the timeouts, a shim would dial a dead child for ever.
 		mk-shim run --events --runtime-pid $$ --netns "$netns" --agent "$agent" --token "$dir/token" \
-			--sandbox-id "$name" --sandbox-generation "$(<"$dir/generation")" \
-			--connect-timeout 2s --reconnect-timeout 2s >"$dir/events" &
+			--sandbox-id "$name" --sandbox-generation "$(<"$dir/generation")" >"$dir/events" &
+		while shim_runs && child_runs; do sleep 0.2; done
+		if shim_runs; then sleep 2; fi # it may still have to read the job's status
+		stop_shim                      # it would dial a dead child for ever
 		code=0
 		wait $! || code=$?
 		last=$(tail -n 1 "$dir/events")
 		[[ $last != *'"cause":"gone"'* ]] || fail "the endpoint is gone"
 		[[ ! $last =~ \"exitStatus\":([0-9]+) ]] || exit "${BASH_REMATCH[1]}"
+		child_runs || break
 		case $code in
 		0) exit 0 ;;
-		1 | 3 | 5 | 6 | 7 | 16 | 137) sleep 1 ;; # mknetd or the agent is away, or the shim was killed
+		1 | 3 | 137) sleep 1 ;; # mknetd is away, or the shim was killed
 		*) fail "mk-shim has exited with status $code" ;;
 		esac
 	done
@@ -75,9 +85,7 @@ carry() {
 # Removes shim, child, endpoint and files. Any of them may be missing.
 remove() {
 	rm -f "$dir/generation" # first, so that no runtime resumes a dying child
-	for shim in $(jobs -pr); do
-		while kill "$shim" 2>/dev/null; do sleep 0.05; done
-	done
+	stop_shim
 	while child_runs; do
 		[[ ! -s $dir/pid ]] || kill -KILL -- "-$(<"$dir/pid")" || true
 		sleep 0.05

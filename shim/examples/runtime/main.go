@@ -57,7 +57,7 @@ func run(name, agent string, launcher []string) (status int, err error) {
 	if err := os.MkdirAll("/run/vms", 0o700); err != nil {
 		return 0, err
 	}
-	owner, err := lock(c.dir+".lock", 0) // one runtime for each name
+	owner, err := lock(c.dir + ".lock") // one runtime for each name
 	if err != nil {
 		return 0, err
 	}
@@ -97,7 +97,7 @@ func (c child) boot(ctx context.Context, launcher []string) error {
 	if err := os.WriteFile(c.dir+"/generation", []byte(generation), 0o600); err != nil {
 		return err
 	}
-	running, err := lock(c.dir+"/running", 0)
+	running, err := lock(c.dir + "/running")
 	if err != nil {
 		return err
 	}
@@ -121,16 +121,22 @@ func (c child) carry(ctx context.Context, agent string) (int, error) {
 		Sandbox:   endpoint.Sandbox{ID: c.name, Generation: c.read("generation")},
 		Agent:     agent,
 		TokenFile: c.dir + "/token",
-		// Without the timeouts, a shim would dial a dead child for ever.
-		ConnectTimeout:   2 * time.Second,
-		ReconnectTimeout: 2 * time.Second,
 		OnStatus: func(s mkshim.Status) {
 			last = s
 			log.Println(s.State, s.Address, s.Offline.Text)
 		},
 	}
-	for c.runs() {
-		err := mkshim.Run(ctx, config)
+	childLives, stopShim := context.WithCancel(ctx)
+	defer stopShim()
+	go func() {
+		for c.runs() {
+			time.Sleep(200 * time.Millisecond)
+		}
+		time.Sleep(2 * time.Second) // the shim may still have to read the job's status
+		stopShim()                  // it would dial a dead child for ever
+	}()
+	for {
+		err := mkshim.Run(childLives, config)
 		switch {
 		case last.ExitStatus != nil:
 			return *last.ExitStatus, nil
@@ -138,15 +144,16 @@ func (c child) carry(ctx context.Context, agent string) (int, error) {
 			return 0, nil
 		case last.Offline.Cause == "gone":
 			return 0, errors.New("the endpoint is gone")
+		case childLives.Err() != nil:
+			return 0, errors.New("the child has ended without the status of a job")
 		}
 		switch mkshim.ExitCode(err) {
-		case 1, 3, 5, 6, 7, 16: // mknetd or the agent is away
+		case 1, 3: // mknetd is away
 			time.Sleep(time.Second)
 		default:
 			return 0, err
 		}
 	}
-	return 0, errors.New("the child has ended without the status of a job")
 }
 
 // remove removes child, endpoint and files. Any of them may be missing.
@@ -167,10 +174,12 @@ func (c child) remove(ctx context.Context) error {
 
 // runs reports whether the launcher's parent holds its lock. A PID alone could belong to another process by now.
 func (c child) runs() bool {
-	f, err := lock(c.dir+"/running", syscall.LOCK_NB)
-	if err == nil {
-		f.Close()
+	f, err := os.Open(c.dir + "/running")
+	if err != nil {
+		return false
 	}
+	defer f.Close()
+	err = syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB)
 	return errors.Is(err, syscall.EWOULDBLOCK)
 }
 
@@ -181,12 +190,12 @@ func (c child) read(file string) string {
 }
 
 // lock opens and locks a file. The lock lasts until each process has closed that descriptor.
-func lock(path string, flags int) (*os.File, error) {
+func lock(path string) (*os.File, error) {
 	f, err := os.Create(path)
 	if err != nil {
 		return nil, err
 	}
-	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|flags); err != nil {
+	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
