@@ -47,6 +47,10 @@ func (d *fakeDaemon) Get(_ context.Context, gen endpoint.Generation) (endpoint.E
 	return endpoint.Endpoint{}, specapi.Errorf(specapi.NotFound, "generation %s: no such endpoint", gen)
 }
 
+func (d *fakeDaemon) Find(sel specapi.Selector) (endpoint.Endpoint, error) {
+	return d.Get(context.Background(), sel.Generation)
+}
+
 func (d *fakeDaemon) Counters(_ context.Context, gen endpoint.Generation) (specapi.CountersReply, error) {
 	if len(d.endpoints) > 2 && gen == d.endpoints[2].Generation && d.endpoints[2].Mode == endpoint.Veth {
 		return specapi.CountersReply{Generation: gen, Path: []specapi.PathCount{{Outcome: "peer", Packets: 5, Bytes: 490}, {Outcome: "stack"}}}, nil

@@ -1,12 +1,14 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/spf13/cobra"
 
+	"mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
 )
@@ -34,7 +36,7 @@ func (p *Program) deleteCommand() *cobra.Command {
 		}
 		var generations []endpoint.Generation
 		for _, name := range names {
-			ep, err := find(cmd.Context(), c, name)
+			ep, err := findToDelete(cmd.Context(), c, name)
 			if err != nil {
 				return err
 			}
@@ -50,4 +52,17 @@ func (p *Program) deleteCommand() *cobra.Command {
 		}
 		return failures
 	})
+}
+
+// findToDelete is find without its preference for a READY endpoint, which may have replaced the one that was left.
+func findToDelete(ctx context.Context, c *client.Client, name string) (endpoint.Endpoint, error) {
+	all, err := c.Endpoints(ctx, api.Filter{})
+	if err != nil {
+		return endpoint.Endpoint{}, err
+	}
+	named := slices.DeleteFunc(all, func(ep endpoint.Endpoint) bool { return !ep.HasName(name) })
+	if len(named) > 0 {
+		return onlyOne(name, named)
+	}
+	return find(ctx, c, name)
 }
