@@ -32,12 +32,9 @@ func (n *Input) showCommand(gen endpoint.Generation) string {
 	return n.mknetd("endpoints", gen.Short())
 }
 
-func (n *Input) deleteCommand(list ...endpoint.Endpoint) string {
-	args := []string{"delete"}
-	for _, ep := range list {
-		args = append(args, ep.Generation.Short())
-	}
-	return n.mknetd(args...)
+// deleteCommand returns the command that deletes one endpoint. Others with its problem may have a living workload.
+func (n *Input) deleteCommand(ep endpoint.Endpoint) string {
+	return n.mknetd("delete", ep.Generation.Short())
 }
 
 func restartDaemon() string { return "restart mknetd: " + restartCommand() }

@@ -141,25 +141,17 @@ func checkChildren(ctx context.Context, n *Input) (found []Finding) {
 		if reason := statuses[first].Offline.Text; reason != "" {
 			what += ": " + quote.Line(reason)
 		}
-		var children []endpoint.Endpoint
-		for _, i := range affected[problem] {
-			children = append(children, n.endpoints[i])
-		}
-		found = append(found, Finding{What: what, Do: n.childAdvice(problem, children)})
+		found = append(found, Finding{What: what, Do: n.childAdvice(problem, ep)})
 	}
 	return found
 }
 
 // childAdvice adds a command to the problem's next step.
-func (n *Input) childAdvice(problem *childProblem, children []endpoint.Endpoint) string {
-	first := children[0]
+func (n *Input) childAdvice(problem *childProblem, first endpoint.Endpoint) string {
 	do := fmt.Sprintf("%s (network %s)", problem.do, first.Network)
 	switch {
 	case strings.HasSuffix(problem.do, deleteIt):
-		if len(children) > 1 {
-			do += fmt.Sprintf(". To delete all %d", len(children))
-		}
-		return do + ": " + n.deleteCommand(children...)
+		return do + ": " + n.deleteCommand(first)
 	case problem == &shimHangs:
 		return do + ": " + cure.AsRoot(fmt.Sprintf("kill -KILL %d", first.Binding.Shim.PID))
 	}

@@ -22,15 +22,24 @@ func checkDNS(_ context.Context, n *Input) []Finding {
 	return append(missingServers(n), closedServers(n)...)
 }
 
+// childrenForDNS returns the children and their stand-in. A host that runs only pods needs no server for children.
+func (n *Input) childrenForDNS() []endpoint.Endpoint {
+	isChild := func(ep endpoint.Endpoint) bool { return ep.Mode.IsChild() }
+	if len(n.endpoints) > 0 && !slices.ContainsFunc(n.endpoints, isChild) {
+		return nil
+	}
+	return slices.DeleteFunc(n.withStandIns(), func(ep endpoint.Endpoint) bool { return !isChild(ep) })
+}
+
 // closedServers names children whose servers are all behind a link that the firewall closes to
 // them, such as a DNS container on Docker's bridge.
 func closedServers(n *Input) []Finding {
 	var cut []endpoint.Endpoint
 	routes := map[string]serverRoute{}
-	for _, ep := range n.withStandIns() {
+	for _, ep := range n.childrenForDNS() {
 		servers := hostdns.Usable(ep.DNS.Nameservers, ep.DualStack())
 		// With podAccess, the server may be a pod or a Service.
-		if !ep.Mode.IsChild() || ep.PodAccess == endpoint.Allow || len(servers) == 0 {
+		if ep.PodAccess == endpoint.Allow || len(servers) == 0 {
 			continue
 		}
 		if !slices.ContainsFunc(servers, func(server string) bool {
@@ -109,8 +118,8 @@ func (n *Input) routeTo(server string) serverRoute {
 
 func missingServers(n *Input) []Finding {
 	var without []endpoint.Endpoint
-	for _, ep := range n.withStandIns() {
-		if ep.Mode.IsChild() && len(hostdns.Usable(ep.DNS.Nameservers, ep.DualStack())) == 0 {
+	for _, ep := range n.childrenForDNS() {
+		if len(hostdns.Usable(ep.DNS.Nameservers, ep.DualStack())) == 0 {
 			without = append(without, ep)
 		}
 	}

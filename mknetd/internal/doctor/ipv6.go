@@ -51,12 +51,12 @@ func checkIPv6(ctx context.Context, n *Input) []Finding {
 	if len(users) == 0 {
 		return nil
 	}
-	found := slices.Concat(n.uplink6(), n.replies6(users))
+	found := n.replies6(users)
 	dual := slices.DeleteFunc(users, isStandIn)
 	if len(dual) == 0 {
 		return found
 	}
-	return slices.Concat(found, n.oldAgents(ctx, dual), n.openACLs(ctx, dual))
+	return slices.Concat(n.uplink6(), found, n.oldAgents(ctx, dual), n.openACLs(ctx, dual))
 }
 
 // uplink6 looks at the way to other machines.
@@ -127,8 +127,9 @@ func (n *Input) openACLs(ctx context.Context, dual []endpoint.Endpoint) (found [
 			users := slices.DeleteFunc(slices.Clone(dual), func(ep endpoint.Endpoint) bool { return !slices.Contains(attached[ep.Address], o.Key().String()) })
 			if gaps := policy.FamilyGaps(o); len(gaps) > 0 && len(users) > 0 {
 				found = append(found, Finding{
-					What: fmt.Sprintf("%s can pass a denial in the other family: %s", more(records.Name(users[0]), len(users)), gaps[0]),
-					Do:   "correct the document: " + n.mknetd("policy", "get", o.Key().String()),
+					What: fmt.Sprintf("%s can pass a denial in the other family: %s",
+						more(records.Name(users[0]), len(users)), gaps[0]),
+					Do: "correct the document: " + n.mknetd("policy", "get", o.Key().String()),
 				})
 			}
 		}

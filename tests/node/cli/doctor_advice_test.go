@@ -65,8 +65,8 @@ func TestAdviceDeletesEachKindOfEndpoint(t *testing.T) {
 		netlab.Must(t, n.Client(t).Unbind(t.Context(), list[1].Generation, unbind))
 		for _, ep := range list {
 			n.Boot(t, ep, "1").Shim.Kill()
+			follow(t, n, "children", "mk-shim has ended", "): ")
 		}
-		follow(t, n, "children", "mk-shim has ended", "To delete all 2: ")
 		wantGone(t, list...)
 		n.Add(t, "cni", ns, "eth0")
 		provision(t, n, "own")

@@ -107,7 +107,7 @@ func TestDoctorJudgesAHostWithoutEndpoints(t *testing.T) {
 	})
 	t.Run("DNS", func(t *testing.T) { doctorJudgesDNS(t, n) })
 	netlab.Run(t, "ip", "-6", "route", "del", "default")
-	wantFinding(t, n, "ipv6", "no IPv6 uplink")
+	wantFinding(t, n, "ipv6") // no fault, and no endpoint misses it
 	n.Internet.Run(t, "ip", "link", "set", "inet0", "down")
 	wantFinding(t, n, "routes", "up0 has no carrier")
 }
@@ -131,6 +131,10 @@ func doctorJudgesDNS(t *testing.T, n *node.Node) {
 	})
 	useServer("127.0.0.1")
 	wantFinding(t, n, "dns", "no DNS server: a new endpoint of childPool")
+	n.Run(t, "a host of pods", func(t *testing.T) {
+		n.BootWorkload(t, "veth", "job", nil)
+		wantFinding(t, n, "dns")
+	})
 }
 
 func TestDoctorReadsTheConfiguredFlavour(t *testing.T) {
