@@ -26,7 +26,7 @@ var (
 func (e *Engine) Bind(
 	ctx context.Context, req api.BindRequest, nsFile *os.File, peer endpoint.Process,
 ) (api.BindReply, error) {
-	found, err := e.find(req.Selector, nsFile)
+	found, err := e.findOr(api.NotFound, req.Selector, nsFile)
 	if err != nil {
 		return api.BindReply{}, err
 	}

@@ -58,15 +58,18 @@ func (j *janitor) deleteDamaged(ctx context.Context, sel api.Selector) (reply ap
 	}
 	gen := all[i].Generation
 	objects, err := j.orphans(ctx, j.store.List())
-	for _, o := range objects {
-		// If the link has gone with its namespace, only the address identifies the entry.
-		hasItsAddress := o.generation.IsZero() && o.name == all[i].Address.String()
-		if o.generation == gen || hasItsAddress {
-			err = errors.Join(err, o.remove(ctx))
-		}
-	}
 	if err != nil {
 		return reply, err
+	}
+	objects = slices.DeleteFunc(objects, func(o orphan) bool {
+		// If the link has gone with its namespace, only the address identifies the entry.
+		hasItsAddress := o.generation.IsZero() && o.name == all[i].Address.String()
+		return o.generation != gen && !hasItsAddress
+	})
+	for _, o := range objects {
+		if err := o.remove(ctx); err != nil { // a link that stays must keep its chain
+			return reply, err
+		}
 	}
 	forget := func() error { return j.store.Forget(gen) }
 	if addr := all[i].Address; addr.Is4() {

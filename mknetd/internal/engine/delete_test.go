@@ -111,6 +111,7 @@ func testRepeatedDelKeepsTheGracePeriod(t *testing.T, s subject) {
 func testDelWithOtherNames(t *testing.T, s subject) {
 	elsewhere := api.Selector{Attachment: s.ep.Attachment, NetnsPath: netlab.New(t).Path()}
 	wantCode(t, "another namespace", s.del(elsewhere), api.StaleIdentity)
+	wantCode(t, "a mistyped path", s.del(api.Selector{NetnsPath: s.ns.Path() + "x"}), api.InvalidArgument)
 	s.loseNamespace()
 	mixed := api.Selector{Generation: s.ep.Generation, Attachment: s.ep.Attachment}
 	mixed.IfName = "eth1"

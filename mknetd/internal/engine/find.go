@@ -17,6 +17,11 @@ import (
 // find returns the endpoint for a selector: by generation, by attachment, or by
 // namespace, in this order.
 func (e *Engine) find(sel api.Selector, nsFile *os.File) (endpoint.Endpoint, error) {
+	return e.findOr(api.InvalidArgument, sel, nsFile)
+}
+
+// findOr is find with the error code for a selector that has only the path of a lost namespace.
+func (e *Engine) findOr(noNamespace api.Code, sel api.Selector, nsFile *os.File) (endpoint.Endpoint, error) {
 	want := sel.Namespace
 	if nsFile != nil || (want == nil && sel.NetnsPath != "") {
 		ns, err := openNamespace(nsFile, sel.NetnsPath)
@@ -47,7 +52,7 @@ func (e *Engine) find(sel api.Selector, nsFile *os.File) (endpoint.Endpoint, err
 		}
 		return ep, err
 	case want == nil && nsFile == nil && sel.NetnsPath != "":
-		return endpoint.Endpoint{}, api.Errorf(api.NotFound, "namespace %q: no network namespace has this path",
+		return endpoint.Endpoint{}, api.Errorf(noNamespace, "namespace %q: no network namespace has this path",
 			sel.NetnsPath)
 	case want == nil:
 		return endpoint.Endpoint{}, api.Errorf(api.InvalidArgument,

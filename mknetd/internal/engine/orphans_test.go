@@ -49,7 +49,7 @@ func TestJanitorKeepsADamagedEndpointUntilItsDel(t *testing.T) {
 	owned := &ownedObjects{gens: []endpoint.Generation{recorded, stray, running}}
 	j := &janitor{log: quiet, policy: owned, store: st, links: owned, firewall: owned}
 	netlab.Must(t, j.clearOrphans(t.Context(), st.List()))
-	owned.want(t, "the start", stray.Chain(), stray.HostLink())
+	owned.want(t, "the start", stray.HostLink(), stray.Chain())
 	if st.damaged[withoutLink] != nil {
 		t.Error("a damaged record without a link stays")
 	}
@@ -58,7 +58,7 @@ func TestJanitorKeepsADamagedEndpointUntilItsDel(t *testing.T) {
 		if _, err := j.deleteDamaged(t.Context(), api.Selector{Generation: running}); !errors.Is(err, removeErr) {
 			t.Errorf("the DEL returns %v, want %v", err, removeErr)
 		}
-		owned.want(t, "the DEL", running.Chain(), running.HostLink())
+		owned.want(t, "the DEL", running.HostLink(), running.Chain())
 	}
 	_, err := j.deleteDamaged(t.Context(), api.Selector{Generation: running})
 	netlab.Must(t, err)
