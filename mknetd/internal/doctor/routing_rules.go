@@ -38,7 +38,7 @@ func readRouting(to netip.Addr) (routing, error) {
 	messages, err := nldump.Retry(func() ([][]byte, error) {
 		req := nl.NewNetlinkRequest(unix.RTM_GETRULE, unix.NLM_F_DUMP)
 		req.AddData(&nl.RtMsg{RtMsg: unix.RtMsg{Family: uint8(family)}})
-		return req.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWRULE)
+		return nlio.Route.Execute(req, unix.RTM_NEWRULE)
 	})
 	if err != nil {
 		return host, err

@@ -34,7 +34,7 @@ func (n *Input) readPools(ctx context.Context) {
 	children := endpoint.Pools{Child: running.ChildPool, Transit: running.TransitPool}
 	n.pools = []pool{{
 		name:    "childPool",
-		mode:    endpoint.Multikernel,
+		mode:    endpoint.Multikernel, //nolint:forbidigo // it chooses a mode
 		prefix:  running.ChildPool,
 		prefix6: running.ChildPool6,
 		transit: running.TransitPool,
@@ -48,7 +48,7 @@ func (n *Input) readPools(ctx context.Context) {
 		pods := endpoint.Pool{Prefix: p.Prefix, Gateway: p.Gateway}
 		n.pools = append(n.pools, pool{
 			name:    "pool " + p.Name,
-			mode:    endpoint.Veth,
+			mode:    endpoint.Veth, //nolint:forbidigo // it chooses a mode
 			prefix:  p.Prefix,
 			prefix6: p.Prefix6,
 			slots:   pods.Slots(),

@@ -108,7 +108,7 @@ func (e *example) shimPID(t *testing.T) int {
 		if ep.Binding == nil || ep.Binding.Shim == nil {
 			continue
 		}
-		pid := int(ep.Binding.Shim.PID)
+		pid := ep.Binding.Shim.PID
 		own := e.Cmd.Process.Pid
 		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 		if pid == own || strings.Contains(string(status), fmt.Sprintf("PPid:\t%d\n", own)) {
