@@ -11,9 +11,13 @@ import (
 
 func TestStoredListsOfEachRelease(t *testing.T) {
 	sample.EachWithDenials(t, func(t *testing.T, dir string) {
+		files, err := os.ReadDir(dir + "/state/endpoints")
+		if err != nil || len(files) < 5 {
+			t.Fatalf("the sample has %d records and %v, want at least five", len(files), err)
+		}
 		all, err := records.Peek(dir + "/state")
-		if err != nil || len(all) != 5 {
-			t.Fatalf("got %d records and %v, want five", len(all), err)
+		if err != nil || len(all) != len(files) {
+			t.Fatalf("got %d records and %v, want %d", len(all), err, len(files))
 		}
 		for _, ep := range all {
 			list, err := Of(ep)

@@ -29,11 +29,14 @@ var notPlayed = []struct{ pattern, reason string }{
 
 // assumed has a first step for each page that expects something of its reader's host.
 var assumed = map[string]string{
-	"containers.md":      "start_containerd",
-	"micro-vms.md":       "MAC=06:00:00:00:00:02",
-	"run.md":             "start_company_proxy",
-	"troubleshooting.md": `ip netns add web; CONF='{"cniVersion": "1.0.0", "name": "kernels", "type": "mk-cni"}' cni ADD web`,
+	"containers.md":          "start_containerd",
+	"micro-vms.md":           "MAC=06:00:00:00:00:02",
+	"run.md":                 "start_company_proxy",
+	"troubleshooting.md":     addWeb,
+	"reference-diagnosis.md": addWeb,
 }
+
+const addWeb = `ip netns add web; CONF='{"cniVersion": "1.0.0", "name": "kernels", "type": "mk-cni"}' cni ADD web`
 
 // manual returns a script for each page of a release. It logs each block that it leaves out.
 func manual(t *testing.T, r release) (all []script) {
