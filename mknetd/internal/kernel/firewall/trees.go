@@ -2,7 +2,6 @@ package firewall
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"strings"
 
@@ -126,8 +125,7 @@ func (f *Firewall) readByName(ctx context.Context, wanted func(name string) bool
 	if f.legacy { // it loads whole tables anyway, and can print each rule
 		out, err := f.run(ctx, script{"filter": {"-S"}, "nat": {"-S"}})
 		v := view{}
-		v.parse(strings.Split(out, "\n"))
-		maps.DeleteFunc(v, func(name string, _ []string) bool { return !wanted(name) })
+		v.parse(linesOf(out, wanted))
 		return v, err
 	}
 	names, err := nft.ChainNames(f.family, func(table, name string) bool {
@@ -150,6 +148,18 @@ func (f *Firewall) readByName(ctx context.Context, wanted func(name string) bool
 		}
 	}
 	return v, nil
+}
+
+// linesOf returns copies of the lines of the wanted chains. Beside kube-proxy, the others take megabytes.
+func linesOf(listing string, wanted func(name string) bool) (lines []string) {
+	for line := range strings.SplitSeq(listing, "\n") {
+		_, rest, _ := strings.Cut(line, " ")
+		name, _, _ := strings.Cut(rest, " ")
+		if wanted(name) {
+			lines = append(lines, strings.Clone(line))
+		}
+	}
+	return lines
 }
 
 // load reads the trees, unless it remembers them.
