@@ -157,11 +157,12 @@ func (o *outages) cause(ep endpoint.Endpoint) string {
 	return ""
 }
 
-// deadShim returns the fault of a shim that has stayed dead for longer than a restart takes.
+// deadShim returns the fault of a shim that has stayed dead for longer than a restart takes, or dies again.
 func (o *outages) deadShim(ctx context.Context, ep endpoint.Endpoint) []endpoint.Fault {
 	o.update(ctx, ep.Generation)
 	now, _ := o.get(ep.Generation)
-	if !now.stays(shimDead) {
+	restartsInVain := now.counts && now.state == shimDead
+	if !now.stays(shimDead) && !restartsInVain {
 		return nil
 	}
 	return []endpoint.Fault{{

@@ -39,6 +39,7 @@ func TestOutages(t *testing.T) {
 		"never booted":   {[]phase{{linkDown, 0, 60}}, "offline", causeLink, false},
 		"back":           {[]phase{{shimDead, 1, 999}, {linkUp, 1, 1}, {linkUp, 2, 0}}, "offline online", "", false},
 		"resumed":        {[]phase{{shimAway, 1, 20}, {linkUp, 1, 15}}, "offline online", "", false},
+		"dead again":     {[]phase{{shimDead, 1, 9}, {linkUp, 1, 1}, {shimDead, 1, 9}}, "offline", causeShim, true},
 		"restarts in vain": {
 			[]phase{{shimDead, 1, 9}, {linkUp, 1, 9}, {linkDown, 1, 9}, {shimDead, 1, 9}, {linkUp, 1, 9}},
 			"offline", causeShim, false,
