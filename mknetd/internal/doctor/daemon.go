@@ -173,7 +173,8 @@ func checkObjects(_ context.Context, n *Input) []Finding {
 			f.What = fmt.Sprintf("%s %s: %s", c.kind, more(first.Object, count), first.Problem)
 		}
 		if strings.HasPrefix(first.Problem, links.HiddenRoute) {
-			f.Do = "remove the foreign route or address, or make the container again. To see it: " + inspect
+			f.Do = "remove the foreign route or address, or make the container again. To see it: " +
+				inspect + " table all"
 		}
 		f.What += n.degradedAmong(groups[c])
 		found = append(found, f)
