@@ -88,7 +88,7 @@ func (e *Engine) createIn(
 		ctx, over = e.firewall.Expect(ctx)
 		defer over()
 	}
-	free, err := e.links.Survey(ns, req.IfName)
+	free, err := e.survey(ctx, ns, req.IfName)
 	if errors.Is(err, links.ErrExists) {
 		return none, api.Errorf(api.AlreadyExists, "%v", err)
 	}
@@ -114,6 +114,19 @@ func (e *Engine) createIn(
 	}
 	e.logCreated(ready, peer)
 	return ready, nil
+}
+
+// survey finds free names in a locked namespace. If some are taken, it first removes what a child has left there
+// whose record was damaged or lost.
+func (e *Engine) survey(ctx context.Context, ns *netns.Namespace, ifName string) (links.FreeNames, error) {
+	free, err := e.links.Survey(ns, ifName)
+	if err == nil && free.RouteTable == links.RouteTableBase {
+		return free, nil
+	}
+	if err := e.links.RemoveLeftovers(ctx, ns, e.store.ByNamespace(ns.ID())); err != nil {
+		return free, fmt.Errorf("namespace %s: %w", ns, err)
+	}
+	return e.links.Survey(ns, ifName)
 }
 
 func (e *Engine) logCreated(ready endpoint.Endpoint, peer endpoint.Process) {

@@ -34,30 +34,34 @@ func (p *Plan) addChild(ep endpoint.Endpoint) {
 	for _, ip := range ep.IPs() {
 		// Make the rule before the TUN is up: packets from the TUN must never use the
 		// main table.
-		p.beforeFirewall(
-			Step{
-				Kind:      routeKind,
-				Where:     inNS,
-				Prefix:    ip.Family().Anywhere(),
-				Table:     ep.RouteTable,
-				Priority:  FallbackMetric,
-				Blackhole: true,
-			},
-			Step{
-				Kind:     ruleKind,
-				Where:    inNS,
-				Link:     link,
-				Table:    ep.RouteTable,
-				Priority: ep.RouteTable,
-				IPv6:     ip.Address.Is6(),
-			},
-		)
+		p.beforeFirewall(tableSteps(ip.Family(), link, ep.RouteTable))
 	}
 	p.addFirstHop(ep)
 	p.afterFirewall(upStep(inNS, link))
 	for _, ip := range ep.IPs() {
 		p.addChildRoutes(ep, ip)
 	}
+}
+
+// tableSteps returns the last route of a child's table, and the rule that leads the packets of its link there.
+func tableSteps(f endpoint.Family, link string, table uint32) (fallback, rule Step) {
+	fallback = Step{
+		Kind:      routeKind,
+		Where:     inNS,
+		Prefix:    f.Anywhere(),
+		Table:     table,
+		Priority:  FallbackMetric,
+		Blackhole: true,
+	}
+	rule = Step{
+		Kind:     ruleKind,
+		Where:    inNS,
+		Link:     link,
+		Table:    table,
+		Priority: table,
+		IPv6:     f == endpoint.IPv6,
+	}
+	return fallback, rule
 }
 
 func (p *Plan) addChildIPv6(ep endpoint.Endpoint) {

@@ -1,0 +1,42 @@
+package repair
+
+import (
+	"fmt"
+	"os"
+	"testing"
+
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/node"
+)
+
+func TestNamespaceOfADamagedRecordTakesANewChild(t *testing.T) {
+	n := node.NewDual(t)
+	for name, operator := range map[string]string{"as it is": "true", "without the TUN": "ip link del eth0"} {
+		n.Run(t, name, func(t *testing.T) {
+			ns := netlab.New(t)
+			deleted := n.Add(t, "deleted", ns, "eth0")
+			neighbour := n.Add(t, "neighbour", ns, "eth1")
+			const listRules = "ip rule; ip -6 rule"
+			rules := ns.Run(t, "sh", "-c", listRules)
+			record := func(gen fmt.Stringer) string { return fmt.Sprintf("%s/state/endpoints/%s.json", n.Dir, gen) }
+			n.Stop(t)
+			whole, err := os.ReadFile(record(neighbour.Generation))
+			netlab.Must(t, err)
+			netlab.Must(t, os.Truncate(record(deleted.Generation), 20))
+			netlab.Must(t, os.Truncate(record(neighbour.Generation), 20))
+			n.Start(t)
+			netlab.Run(t, n.Daemon, "delete", deleted.Generation.Short(), "--config", n.Config)
+			ns.Run(t, "sh", "-c", operator)
+
+			again := n.Add(t, "deleted", ns, "eth0")
+			if now := ns.Run(t, "sh", "-c", listRules); now != rules {
+				t.Errorf("the namespace has the rules\n%s\nwant\n%s", now, rules)
+			}
+			n.Stop(t)
+			netlab.Must(t, os.WriteFile(record(neighbour.Generation), whole, 0o600))
+			n.Start(t)
+			n.Connect(t, &node.Workload{Namespace: n.Boot(t, again, "1").Namespace})
+			n.Connect(t, &node.Workload{Namespace: n.Boot(t, neighbour, "1").Namespace})
+		})
+	}
+}
