@@ -74,6 +74,8 @@ func newHost(t *testing.T, seed uint64) *host {
 	}
 	h.AddUplink6(t)
 	h.run(nil, "ip link add other0 up type bridge; iptables -P FORWARD DROP; ip6tables -P FORWARD DROP")
+	// With its last IPv4 address, a link loses its routes.
+	netlab.Run(t, "ip", "address", "add", "192.0.2.77/32", "dev", "other0")
 	t.Cleanup(func() { netlab.Shell(t, "ip link del other0; iptables -w -P FORWARD ACCEPT") })
 	h.peers = newPeers(t, h.Internet)
 	h.saveRules() // without those of mknet
