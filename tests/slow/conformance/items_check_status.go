@@ -167,20 +167,20 @@ var statusItems = []item{
 	}},
 	{"STATUS: 50 is unavailable, 51 also limits existing containers", "1.1.0", func(p *probe) {
 		ready := attachment{conf: p.plugin.conf}
-		noWayOut := func(code uint) {
-			if p.plugin.egress {
+		withoutItsPool := func(code uint) {
+			if p.plugin.children {
 				p.statusUntil(true) // else STATUS may fail for another reason
-				p.host("ip", "route", "del", "default")
+				p.host("ip", "route", "add", childPool, "via", netlab.InternetAddr)
 				p.statusUntil(false)
-				p.refused("STATUS", ready, "with no way out", code)
-				p.host("ip", "route", "add", "default", "via", netlab.InternetAddr, "dev", netlab.UplinkName)
+				p.refused("STATUS", ready, "with a foreign route to its pool", code)
+				p.host("ip", "route", "del", childPool, "via", netlab.InternetAddr)
 				p.statusUntil(true)
-				p.ok("STATUS", ready, "with the way out back")
+				p.ok("STATUS", ready, "with its pool back")
 			}
 		}
-		noWayOut(50)
+		withoutItsPool(50)
 		a, _ := p.fresh()
-		noWayOut(51)
+		withoutItsPool(51)
 		p.ok("DEL", a, "after that")
 		p.refused("STATUS", p.exhaust(), "with all addresses used up", 50)
 	}},

@@ -14,6 +14,8 @@ import (
 	"mknet/tests/lab/process"
 )
 
+const childPool = "172.30.0.0/20"
+
 // plugin has the configuration of a plugin, and functions that cause faults. An item is
 // skipped if it needs a missing field.
 type plugin struct {
@@ -29,7 +31,7 @@ type plugin struct {
 	shaped    conf                           // a configuration with traffic shaping
 	unshape   func(p *probe) error           // removes the shaping
 	jam       func(p *probe, a attachment) (undo func() error, err error)
-	egress    bool   // STATUS needs the host's default route
+	children  bool   // its addresses come from childPool
 	refuses   string // a runtimeConfig that the plugin must refuse, as key=value
 	unlisted  string // prefix of links in the sandbox that results do not list
 }
@@ -89,9 +91,11 @@ func (m *mknetd) lose() error {
 
 func ours(mode, bin string) *plugin {
 	m := &mknetd{program: filepath.Join(bin, "mknetd"), dir: "/run/mknet-conformance"}
-	usual, small := "childPool: 172.30.0.0/20\nchildPool6: fd00:30::/64", "childPool: 172.29.0.0/30\nchildPool6: fd00:29::/64"
+	usual := "childPool: " + childPool + "\nchildPool6: fd00:30::/64"
+	small := "childPool: 172.29.0.0/30\nchildPool6: fd00:29::/64"
 	pl := &plugin{
-		name: mode, path: filepath.Join(bin, "mk-cni"), settle: 30 * time.Second, egress: mode != "veth", daemon: m.set,
+		name: mode, path: filepath.Join(bin, "mk-cni"), settle: 30 * time.Second,
+		children: mode != "veth", daemon: m.set,
 		conf: conf{"type": "mk-cni", "mode": "multikernel", "socket": filepath.Join(m.dir, "mknetd.sock"), "cacheDir": filepath.Join(m.dir, "cache")},
 		stop: func() error { return errors.Join(m.set(false), os.RemoveAll(m.dir)) },
 		// The record contains the address.
