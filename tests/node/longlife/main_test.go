@@ -77,6 +77,17 @@ func TestLifeAfterRestoredRules(t *testing.T) {
 	h.retire()
 }
 
+func TestLifeAfterRestoredRulesAndAFlush(t *testing.T) {
+	h := newHost(t, 0)
+	h.saveRules()
+	h.del(h.membersOf(h.children)[0])
+	h.Stop(t) // or an audit may come between the two
+	h.restoreRules()
+	h.run(nil, "for table in filter nat; do iptables -w -t $table -F; ip6tables -w -t $table -F; done")
+	h.start()
+	h.retire()
+}
+
 func TestLifeBesideAForeignRoute(t *testing.T) {
 	h := newHost(t, 0)
 	h.occupy(h.pods, h.pods.slots-1, "route", "10.91.0.6 via "+netlab.InternetAddr)

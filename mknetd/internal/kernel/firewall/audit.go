@@ -57,6 +57,10 @@ func (f *Firewall) audit(
 			removed = append(removed, f.fault(placeOf(g.Chain()), "no record has it"))
 		}
 	}
+	for _, name := range v.emptyStrays(all) {
+		lines.add("filter", "-X "+name)
+		removed = append(removed, f.fault(placeOf(name), "no record has it"))
+	}
 	err = f.commit(ctx, lines)
 	f.sound.audited = err == nil
 	return removed, err
@@ -73,6 +77,27 @@ func (v view) owners() []endpoint.Generation {
 		}
 	}
 	return slices.Collect(maps.Keys(found))
+}
+
+// emptyStrays returns the empty chains of generations that neither an endpoint nor a rule has. A flush leaves them
+// without a comment.
+func (v view) emptyStrays(all []endpoint.Endpoint) []string {
+	empty := map[string]bool{}
+	for name, rules := range v {
+		if len(rules) == 0 && isEndpointChain(name) {
+			empty[name] = true
+		}
+	}
+	if len(empty) == 0 {
+		return nil
+	}
+	for _, ep := range all {
+		delete(empty, ep.Generation.Chain())
+	}
+	for _, g := range v.owners() {
+		delete(empty, g.Chain())
+	}
+	return slices.Collect(maps.Keys(empty))
 }
 
 // isForeign reports whether a rule does not belong into a branch.
