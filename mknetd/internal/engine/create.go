@@ -116,8 +116,8 @@ func (e *Engine) createIn(
 	return ready, nil
 }
 
-// survey finds free names in a locked namespace. If some are taken, it first removes what a child has left there
-// whose record was damaged or lost.
+// survey finds free names in a locked namespace. If some are taken, it first removes the leftovers of children
+// that have no record.
 func (e *Engine) survey(ctx context.Context, ns *netns.Namespace, ifName string) (links.FreeNames, error) {
 	free, err := e.links.Survey(ns, ifName)
 	if err == nil && free.RouteTable == links.RouteTableBase {
