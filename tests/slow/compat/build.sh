@@ -1,6 +1,8 @@
 #!/bin/bash
 # Builds each release in releases.txt from git: the programs into bin/releases/COMMIT,
 # from the source in bin/releases/COMMIT/src. A release never changes, so it is built once.
+#
+# usage: build.sh [COMMIT]    only this release
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 
@@ -19,4 +21,4 @@ while read -r commit; do
 	go build -C "$dir/src" -trimpath -buildvcs=false -ldflags "-s -w -X mknet/spec/version.Version=$commit" -o .. ./mk-cni ./mknetd ./mk-agent ./shim ./tests/client
 	mv "$dir/shim" "$dir/mk-shim"
 	touch "$dir/built"
-done < tests/slow/compat/releases.txt
+done < <(grep "^${1:-}" tests/slow/compat/releases.txt)
