@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"math"
 	"path/filepath"
-	"strings"
+	"slices"
 	"testing"
 	"time"
 
@@ -22,38 +22,44 @@ func TestMain(m *testing.M) {
 	netlab.Main(m)
 }
 
-// A very short round measures everything, with plausible values.
+// A very short round measures each row. A busy machine may stall some, so the test asks for no speed.
 func TestPumpRoundMeasuresEverything(t *testing.T) {
 	suite.Slow(t)
 	netlab.Clean(t)
-	usual := internet
-	internet = netlab.Uplink(t, 1500)
-	defer func() { internet = usual }()
-	o := options{
-		rounds: 1, window: 150 * time.Millisecond, bin: filepath.Dir(netlab.Program(t, "mknetd")),
-		only: []string{wholeWay, wholeWaySealed, side.Messages, side.Full, "relay"},
+	netlab.Program(t, "mk-shim")
+	netlab.Program(t, "mk-agent")
+	o := options{rounds: 1, window: 60 * time.Millisecond, bin: filepath.Dir(netlab.Program(t, "mknetd"))}
+	for _, row := range namespaceStage.rows {
+		o.parts = append(o.parts, row.name)
 	}
+	o.only = []string{mknet}
 	figures, err := benchPump(o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, link := range o.only {
-		for _, m := range pumpMeasures {
-			least, most := 1e-4, 1e8
-			if m.Measure == "load-loss" {
-				least, most = 0, 99
-			}
-			f, ok := figures.Find(link + "." + m.Measure)
-			if !ok || f.Unit != m.Unit || f.Value < least || f.Value > most {
-				t.Errorf("%s.%s: %+v, want %g to %g %s", link, m.Measure, f, least, most, m.Unit)
-			}
+	netlab.Must(t, err)
+	o.only = []string{sealedLink, side.Messages}
+	o.parts = []string{"request"}
+	more, err := benchPump(o)
+	netlab.Must(t, err)
+	figures = append(figures, more...)
+
+	want := func(variant, measure string, least, most float64) {
+		stalls, measured := figures.Find(variant + "." + stallMeasure)
+		f, _ := figures.Find(variant + "." + measure)
+		if !measured || (stalls.Value == 0 && (f.Value < least || f.Value > most)) {
+			t.Errorf("%s.%s: %+v, want a stall or %g to %g", variant, measure, f, least, most)
 		}
 	}
-	tables := pumpTables(o, figures)
-	if !strings.Contains(tables, "| a bare relay |") || strings.Contains(tables, " - |") ||
-		strings.Contains(tables, "pasta") {
-		t.Errorf("want whole rows, of the measured links only:\n%s", tables)
+	for _, row := range namespaceStage.rows {
+		if row.load.Flows > 0 {
+			want(mknet+"."+row.name, speedMeasure, 1e-6, 1e4)
+		}
+		if row.load.Requests != side.NoRequests {
+			want(mknet+"."+row.name, timeMeasure, 1e-3, 1e6)
+		}
 	}
+	want(mknet+".seg1", packetMeasure, 0, side.MTUBytes)
+	want(mknet+".seg4", packetMeasure, 0, 4*side.MTUBytes)
+	want(sealedLink+".request", timeMeasure, 1e-3, 1e6)
+	want(side.Messages+".request", timeMeasure, 1e-3, 1e6)
 }
 
 func TestFirstPacketIsMeasured(t *testing.T) {
@@ -107,23 +113,48 @@ Totals:
 }
 
 func TestMissingPeerIsNoFailure(t *testing.T) {
-	netlab.Clean(t)
-	figures, err := benchPump(options{rounds: 2, window: 50 * time.Millisecond, only: []string{"wireguard-go"}, bin: t.TempDir()})
-	if _, ok := figures.Find("wireguard-go.tcp"); ok || err != nil {
+	figures, err := benchPump(options{rounds: 2, only: []string{"wireguard"}, parts: []string{"down"}, bin: t.TempDir()})
+	if len(figures) > 0 || err != nil {
 		t.Errorf("%v, %v", figures, err)
 	}
 }
 
+func TestUnknownLinkOrPartIsRefused(t *testing.T) {
+	for _, o := range []options{{only: []string{"veth"}}, {only: []string{older}}, {parts: []string{"ping"}}} {
+		if _, err := benchPump(o); err == nil {
+			t.Errorf("%+v: no error", o)
+		}
+	}
+}
+
+func TestTablesShowStallsAndMissingSamples(t *testing.T) {
+	stage := namespaceStage.selected(options{only: []string{mknet, "pasta"}, parts: []string{"up", "request"}})
+	p := &pumpResults{pumpStage: stage, times: map[string][]float64{}}
+	stall := report.Sample{stallMeasure: 1}
+	for i, pasta := range []report.Sample{{speedMeasure: 8}, stall, {speedMeasure: 6}} {
+		p.rounds = append(p.rounds, map[string]report.Sample{})
+		p.add(mknet, "up", linkReply{Sample: report.Sample{speedMeasure: float64(4 + i)}})
+		p.add("pasta", "up", linkReply{Sample: pasta})
+		times := append(slices.Repeat([]float64{3}, 390), slices.Repeat([]float64{70}, 10)...)
+		p.add(mknet, "request", linkReply{Sample: report.Sample{timeMeasure: 3}, Times: times})
+		p.add("pasta", "request", linkReply{Sample: stall})
+	}
+	netlab.Contains(t, p.tables(new(report.Figures)),
+		"| one upload, Gbit/s | 5.0 (4.0 to 6.0) | 7.0 (6.0 to 8.0); stalled in 1 of 3 |",
+		"| one upload, Gbit/s | 0.75 (0.50 to 1.00); stalled in 1 of 3 |",
+		"| a request on an idle link, ms | 3.0 (3.0 to 3.0) | stalled in 3 of 3 |",
+		"| a request on an idle link: p99, ms | 70 | only 0 samples; stalled in 3 of 3 |")
+}
+
 func TestMediansAndRatios(t *testing.T) {
 	rounds := report.Rounds{
-		{"full": {"tcp": 9, "load-loss": 0}, "pasta": {"tcp": 1}},
-		{"full": {"tcp": 8, "load-loss": 3}, "pasta": {"tcp": 2}},
-		{"full": {"tcp": 1, "load-loss": 0}},
+		{"full": {"tcp": 9}, "pasta": {"tcp": 1}},
+		{"full": {"tcp": 8}, "pasta": {"tcp": 2}},
+		{"full": {"tcp": 1}},
 		{"pasta": {"tcp": 5}},
 	}
-	spread(rounds, "full", "load-loss")
 	for name, want := range map[string]float64{
-		"full.tcp": 8, "full.tcp/pasta": 6.5, "full.load-loss": 1, "full.udp": 0, "full.tcp/veth": 0,
+		"full.tcp": 8, "full.tcp/pasta": 6.5, "full.udp": 0, "full.tcp/veth": 0,
 	} {
 		if v, ok := rounds.Value(name); math.Abs(v-want) > 1e-9 || ok != (want > 0) {
 			t.Errorf("%s: %g, %t, want %g", name, v, ok, want)

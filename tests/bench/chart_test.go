@@ -3,53 +3,46 @@ package main
 import (
 	"encoding/xml"
 	"os"
-	"regexp"
 	"slices"
-	"strconv"
 	"testing"
-
-	"mknet/tests/bench/report"
 )
 
 func TestChartIsToScale(t *testing.T) {
 	var svg struct {
-		Texts []string `xml:"text"`
+		Texts []string `xml:"g>text"`
 		Bars  []struct {
 			Width string `xml:"width,attr"`
-		} `xml:"rect"`
+		} `xml:"g>rect"`
 	}
-	chart := pumpChart(report.Figures{
-		{Name: "gvisor-tap-vsock.tcp", Value: 1},
-		{Name: "gvisor-tap-vsock.cpu", Value: 9},
-		{Name: "pasta.tcp", Value: 4},
-	})
+	chart := pumpChart(`
+| measure | a | older a | b | c |
+|---|---|---|---|---|
+| one upload, Gbit/s | **1.2** (1.0 to 9.0) | 7 | 6.0 (5.0 to 7.0); stalled in 1 of 3 | stalled in 3 of 3 |
+| peak memory, MiB | 1 | 2 | 3 | 4 |
+`)
 	if err := xml.Unmarshal([]byte(chart), &svg); err != nil {
 		t.Fatal(err)
 	}
-	if len(svg.Bars) != 3 || svg.Bars[1].Width != "380" || svg.Bars[2].Width != "95" ||
-		!slices.Equal(svg.Texts[1:], []string{"pasta", "4.00", "gvisor-tap-vsock", "1.00"}) {
-		t.Errorf("want pasta first, with four times the other bar:\n%s", chart)
+	texts := []string{"one upload, Gbit/s", "a", "1.2", "b", "6.0, stalls", "c", "stalled"}
+	if !slices.Equal(svg.Texts, texts) || svg.Bars[0].Width != "30" || svg.Bars[1].Width != "150" {
+		t.Errorf("want the texts %q, and five times the bar of a for b:\n%s", texts, chart)
 	}
 }
 
-// The README's chart has the figures of the table in docs/benchmarks.md.
+// The README's chart has the figures of the first table in docs/benchmarks.md.
 func TestChartOfTheManual(t *testing.T) {
 	page, err := os.ReadFile("../../docs/benchmarks.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var figures report.Figures
-	for _, k := range links {
-		if row := regexp.MustCompile(`(?m)^\| ` + regexp.QuoteMeta(k.title) + ` \| \**([\d.]+)`).FindSubmatch(page); row != nil {
-			value, err := strconv.ParseFloat(string(row[1]), 64)
-			if err != nil {
-				t.Fatal(err)
-			}
-			figures = append(figures, report.Figure{Name: k.name + ".tcp", Value: value})
+	_, lines := firstTable(string(page))
+	for _, name := range chartLines {
+		if lines[name] == nil {
+			t.Errorf("the table lacks the line %q", name)
 		}
 	}
 	const path = "../../docs/pump.svg"
-	want := pumpChart(figures)
+	want := pumpChart(string(page))
 	if os.Getenv("UPDATE_DOCS") != "" {
 		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
 			t.Fatal(err)

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	firstPacket   = "first-packet" // its name for -only, and the first argument of its process in the child
+	firstPacket   = "first-packet" // its name for -parts, and the first argument of its process in the child
 	bootsPerRound = 10
 
 	// The shim waits this long for the agent, as for a child that boots.

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -20,31 +19,13 @@ import (
 type link struct {
 	name  string
 	title string // in the table
-	peer  bool   // a program of another project
 	start func(l *lab) error
-}
 
-var links = []link{
-	{name: wholeWay, title: "mknet", start: realChild()},
-	{name: "pasta", title: "pasta", peer: true, start: pasta(mtu)},
-	{name: "pasta-65520", title: "pasta, its default MTU of 65,520", peer: true, start: pasta("65520")},
-	{name: "gvisor-tap-vsock", title: "gvisor-tap-vsock", peer: true, start: gvisor(side.MTUBytes)},
-	{name: "gvisor-4000", title: "gvisor-tap-vsock, its own MTU of 4,000", peer: true, start: gvisor(4000)},
-	{name: wholeWaySealed, title: "mknet, sealed", start: realChild("--sealed")},
-	{name: side.Messages, title: "mknet, sealed, as on Multikernel Linux", start: childOnMessages},
-	{name: "wireguard-go", title: "wireguard-go (encrypts)", peer: true, start: wireguard},
-	{name: side.Full, title: "the pump alone", start: ours("pump", side.Full)},
-	{name: "relay", title: "a bare relay", start: ours("relay", "")},
-	{name: "veth", title: "a veth, without a program", start: func(l *lab) error { return l.veth(side.MTUBytes, nearIP, farIP) }},
-}
-
-func linkNamed(name string) link {
-	return links[slices.IndexFunc(links, func(k link) bool { return k.name == name })]
+	program string // of a peer, in bin/peers; empty for mknet
+	older   bool   // it has the programs of -older
 }
 
 const nearIP, farIP = "10.9.0.1", "10.9.0.2"
-
-var mtu = strconv.Itoa(side.MTUBytes)
 
 // configure waits for a link and gives it an address.
 func (l *lab) configure(ns, name, ip string, mtuBytes int) error {
@@ -56,13 +37,6 @@ func (l *lab) configure(ns, name, ip string, mtuBytes int) error {
 // tuns configures the TUN mkn0 on both sides.
 func (l *lab) tuns() error {
 	return errors.Join(l.configure(far, "mkn0", farIP, side.MTUBytes), l.configure(near, "mkn0", nearIP, side.MTUBytes))
-}
-
-func (l *lab) veth(mtuBytes int, nearAddr, farAddr string) error {
-	if _, err := netlab.Try("ip", "link", "add", "v0", "netns", near, "type", "veth", "peer", "name", "v0", "netns", far); err != nil {
-		return err
-	}
-	return errors.Join(l.configure(near, "v0", nearAddr, mtuBytes), l.configure(far, "v0", farAddr, mtuBytes))
 }
 
 // socket returns the URL at which the two ends of a link meet.
@@ -87,27 +61,18 @@ func ours(program, mode string) func(l *lab) error {
 	}
 }
 
-// pasta needs a default route in the far namespace, which it copies, and the right to open
-// ping sockets.
-func pasta(mtu string) func(l *lab) error {
-	return func(l *lab) error {
-		l.to = "10.9.1.1"
-		return errors.Join(
-			l.in(far, "ip", "addr", "add", l.to, "dev", "lo"),
-			l.in(far, "ip", "link", "add", "v0", "up", "type", "veth", "peer", "name", "v1"),
-			l.configure(far, "v1", nearIP, side.MTUBytes),
-			l.in(far, "ip", "route", "add", "default", "via", farIP),
-			l.in(far, "sysctl", "-qw", "net.ipv4.ping_group_range=0 0"),
-			l.start(far, "pasta", "--foreground", "--ipv4-only", "--config-net", "--mtu", mtu, "--runas", "0", "--netns", "/run/netns/"+near,
-				"-t", "none", "-u", "none", "-T", "none", "-U", "none"))
-	}
+// pasta has its default MTU of 65,520. Its uploads stall unless the host has large send buffers.
+func pasta(l *lab) error {
+	return errors.Join(
+		l.in(far, "sysctl", "-qw", "net.ipv4.tcp_wmem=4096 16777216 16777216"),
+		l.start(far, l.bin+"/peers/pasta", "--foreground", "--ipv4-only", "--config-net", "--no-map-gw", "--dns", "none",
+			"--runas", "0", "--netns", "/run/netns/"+near, "-t", "none", "-u", "none", "-T", "none", "-U", "none"))
 }
 
 func gvisor(mtuBytes int) func(l *lab) error {
 	mtu := strconv.Itoa(mtuBytes)
 	return func(l *lab) error {
 		l.to = "192.168.127.254" // the far namespace's loopback
-		l.noPing = true
 		url := l.socket()
 		if l.vsock {
 			url += "/connect"
@@ -119,7 +84,8 @@ func gvisor(mtuBytes int) func(l *lab) error {
 			l.in(near, "ip", "tuntap", "add", "tap0", "mode", "tap"),
 			l.in(near, "ip", "link", "set", "tap0", "address", "5a:94:ef:e4:0c:ee", "mtu", mtu),
 			l.start(near, l.bin+"/peers/vm", "-url", url, "-mtu", mtu, "-iface", "tap0", "-preexisting"),
-			l.configure(near, "tap0", "192.168.127.2", mtuBytes))
+			l.configure(near, "tap0", "192.168.127.2", mtuBytes),
+			l.in(near, "ip", "route", "add", "default", "via", "192.168.127.1"))
 	}
 }
 
@@ -136,10 +102,18 @@ func (l *lab) listens() error {
 	return conn.Close()
 }
 
-// wireguard runs one end in each namespace, connected by a veth.
+const wireguardMTU = 1420 // its default
+
+// wireguard runs one end in each namespace, connected by a veth. The far one routes to the internet, without NAT.
 func wireguard(l *lab) error {
 	outer := [2]string{"10.8.0.1", "10.8.0.2"}
-	if err := l.veth(1500, outer[0], outer[1]); err != nil {
+	err := errors.Join(
+		l.in(far, "ip", "link", "add", "v0", "type", "veth", "peer", "name", "v0", "netns", near),
+		l.configure(near, "v0", outer[0], 1500),
+		l.configure(far, "v0", outer[1], 1500),
+		l.in(far, "sysctl", "-qw", "net.ipv4.ip_forward=1"),
+		l.in(internet.Name, "ip", "route", "add", nearIP, "via", netlab.HostAddr))
+	if err != nil {
 		return err
 	}
 	var keys [2]*ecdh.PrivateKey
@@ -147,19 +121,20 @@ func wireguard(l *lab) error {
 		keys[i], _ = ecdh.X25519().GenerateKey(rand.Reader)
 	}
 	addresses := [2]string{nearIP, farIP}
+	sources := [2]string{netlab.InternetAddr, nearIP} // of the packets that each end accepts
 	for i, ns := range []string{near, far} {
 		name := fmt.Sprintf("wg%d", i)
 		// The protocol of wireguard.com/xplatform, "Configuration Protocol".
 		request := fmt.Sprintf("set=1\nprivate_key=%x\nlisten_port=%d\nreplace_peers=true\npublic_key=%x\nendpoint=%s:%d\nallowed_ip=%s/32\n\n",
-			keys[i].Bytes(), 5000+i, keys[1-i].PublicKey().Bytes(), outer[1-i], 5001-i, addresses[1-i])
+			keys[i].Bytes(), 5000+i, keys[1-i].PublicKey().Bytes(), outer[1-i], 5001-i, sources[i])
 		if err := errors.Join(
 			l.start(ns, l.bin+"/peers/wireguard", "-f", name),
 			l.wait(func() error { return tell("/var/run/wireguard/"+name+".sock", request) }),
-			l.configure(ns, name, addresses[i], side.MTUBytes)); err != nil {
+			l.configure(ns, name, addresses[i], wireguardMTU)); err != nil {
 			return err
 		}
 	}
-	return nil
+	return l.in(near, "ip", "route", "add", "default", "dev", "wg0")
 }
 
 func tell(socket, request string) error {

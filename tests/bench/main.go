@@ -4,9 +4,9 @@
 //	                            [-others N,...] [-bin FOLDER] [-older FOLDER] [-parts NAME,...] [-size N] [-idle 30s]
 //	                            [-disk FOLDER] [-fill-time 5m] [-children N] [-kernel 6.1]
 //
-// pump measures the packet pump between two network namespaces, beside a veth and other
-// programs that carry packets in user space, and the time from the start of mk-agent to the
-// first packet (-only first-packet). vsock measures the pump over AF_VSOCK in a QEMU guest.
+// pump measures transfers and requests through a child's link, beside an older build and other
+// programs that carry packets in user space; README.md has its links and parts.
+// vsock measures the pump over AF_VSOCK in a QEMU guest.
 // vm counts the work of one QEMU guest with a TAP, with passt, and as a child.
 // children measures the memory and idle CPU of connected children. pods measures the traffic between two ordinary
 // pods of a node, beside plain kernel routing and the reference plugins, with few and with
@@ -49,9 +49,9 @@ type options struct {
 	vsock  bool   // links use AF_VSOCK instead of a Unix socket; only inside the guest
 
 	children int
-	kernel   string // for job: a directory in bin/kernels
+	kernel   string // a directory in bin/kernels
 
-	// Only for node; idle also for children and job, and parts for job.
+	// Only for node; idle also for children and job, and parts for pump and job.
 	parts  []string
 	size   int
 	idle   time.Duration
@@ -72,18 +72,21 @@ func main() {
 	name := strings.Join(os.Args[1:min(2, len(os.Args))], "")
 	others := fs.String("others", map[bool]string{true: "1", false: "1,100,1000"}[name == "node"], "pods, node: how many other pods there are, comma-separated")
 	allParts := usualParts
-	if name == "job" {
+	switch name {
+	case "job":
 		allParts = jobParts
+	case "pump":
+		allParts = strings.Join(pumpParts(), ",")
 	}
-	parts := fs.String("parts", allParts, "node, job: only these parts, comma-separated; fill is the beginning of full")
+	parts := fs.String("parts", allParts, "pump, node, job: only these parts, comma-separated; fill is the beginning of full")
 	fs.StringVar(&o.disk, "disk", "/var/tmp", "node: a folder on the disk for the part disk")
 	fs.DurationVar(&o.fillTime, "fill-time", 0, "node: stop filling a node after this time; 0: never")
 	fs.IntVar(&o.children, "children", 100, "children: how many")
-	fs.StringVar(&o.kernel, "kernel", "6.1", "job, vm: the guest's kernel, in bin/kernels")
+	fs.StringVar(&o.kernel, "kernel", "6.1", "pump, job, vm: the guest's kernel, in bin/kernels")
 	fs.IntVar(&o.size, "size", 4096, "node: endpoints of a full node")
 	fs.DurationVar(&o.idle, "idle", 30*time.Second, "node, children, job: how long to watch the idle programs; the work of mknetd repeats every 30 s")
 	bin := fs.String("bin", "bin", "folder with the programs and plugins")
-	fs.StringVar(&o.older, "older", "", "pods, node, job: folder with another build, to measure beside this one")
+	fs.StringVar(&o.older, "older", "", "pump, pods, node, job: folder with another build, to measure beside this one")
 	run := map[string]func(options) (report.Figures, error){
 		"pump":     benchPump,
 		"vsock":    benchVsock,
@@ -113,9 +116,6 @@ func main() {
 	finish := func() int {
 		figures, err := run(o)
 		figures.Goals()
-		if dir := os.Getenv("BENCH_OUT"); name == "pump" && dir != "" {
-			err = errors.Join(err, os.MkdirAll(dir, 0o755), os.WriteFile(filepath.Join(dir, "pump.svg"), []byte(pumpChart(figures)), 0o644))
-		}
 		if err = errors.Join(err, report.Write(name, figures)); err != nil {
 			fmt.Fprintf(os.Stderr, "bench %s: %v\n", name, err)
 			return 1
@@ -152,6 +152,9 @@ func asOther() {
 	}
 	if len(os.Args) > 2 && os.Args[1] == dockerCommand {
 		netlab.Private(func() int { return serveDocker(os.Args[2]) })
+	}
+	if len(os.Args) > 1 && os.Args[1] == linkCommand {
+		netlab.Private(serveLink)
 	}
 	if len(os.Args) > 1 && os.Args[1] == nodeCommand {
 		netlab.Private(func() int { return serveNode(os.Args[2:]) })

@@ -17,9 +17,17 @@ job)
 	go run ./tests/bench job -idle 2m "${flags[@]}"
 	;;
 pump)
-	scripts/setup.sh tests/bench/packages.txt
-	build_peers || true # the benchmark names the programs that are missing
-	go run ./tests/bench pump
+	scripts/child-tools.sh 6.1
+	# The benchmark names the peers that are missing.
+	build_peers || true
+	tests/bench/pasta.sh || true
+	read -ra flags <<<"${BENCH_FLAGS:-}"
+	release=95d49351 # 0.8
+	if tests/slow/compat/build.sh $release; then
+		go build -C bin/releases/$release/src -buildvcs=false -ldflags -s -o .. ./tests/bench
+		flags=(-older "bin/releases/$release" "${flags[@]}")
+	fi
+	go run ./tests/bench pump -seconds 0.4 "${flags[@]}"
 	;;
 vsock)
 	scripts/setup.sh tests/real/twokernel/packages.txt

@@ -28,11 +28,11 @@ var vsockLinks = []link{
 		l.plain = true
 		return nil
 	}},
-	linkNamed("relay"),
-	linkNamed(side.Full),
+	{name: "relay", title: "a bare relay", start: ours("relay", "")},
+	{name: side.Full, title: "the pump alone", start: ours("pump", side.Full)},
 	{name: side.Sealed, title: "the pump alone, sealed", start: ours("pump", side.Sealed)},
-	linkNamed("gvisor-tap-vsock"),
-	linkNamed("gvisor-4000"),
+	{name: "gvisor-tap-vsock", title: "gvisor-tap-vsock", start: gvisor(side.MTUBytes)},
+	{name: "gvisor-4000", title: "gvisor-tap-vsock, its own MTU of 4,000", start: gvisor(4000)},
 }
 
 var vsockMeasures = []report.Column{
@@ -93,17 +93,46 @@ func printVsockSample(args []string) error {
 		return err
 	}
 	k := vsockLinks[slices.IndexFunc(vsockLinks, func(k link) bool { return k.name == args[0] })]
-	s, err := k.measure(options{window: window, bin: guestBin, vsock: true}, (*lab).speed, (*lab).systemCalls)
+	l, err := newLab(options{window: window, bin: guestBin, vsock: true}, near, far)
 	if err != nil {
+		return err
+	}
+	s := report.Sample{}
+	if err := errors.Join(l.measureOnVsock(k, s), l.check(), l.close()); err != nil {
 		return err
 	}
 	return json.NewEncoder(os.Stdout).Encode(s)
 }
 
+func (l *lab) measureOnVsock(k link, s report.Sample) error {
+	if err := k.start(l); err != nil {
+		return fmt.Errorf("start: %w", err)
+	}
+	if _, err := l.stream(false, 20*time.Millisecond); err != nil { // wait until the link works
+		return err
+	}
+	return errors.Join(l.speed(s), l.systemCalls(s))
+}
+
+// stream runs one flow from the near namespace to the far one, or in reverse.
+func (l *lab) stream(reverse bool, window time.Duration) (side.Result, error) {
+	client, server := "source", "sink"
+	if reverse {
+		client, server = server, client
+	}
+	program := []string{side.Command, "tcp", "-for", window.String()}
+	if l.plain {
+		program = []string{side.Command, "plain", "-for", window.String(), "-socket", l.socket()}
+	}
+	return side.Pair(
+		inside(far, self, append(program, "-as", server, "-listen")...),
+		inside(near, self, append(program, "-as", client, "-to", l.to)...))
+}
+
 // bothWays runs one stream in each direction, one after the other. It returns their MiB and their mean speed.
 func (l *lab) bothWays(window time.Duration) (mib, bitsPerSecond float64, err error) {
-	out, err1 := l.stream(1, false, window)
-	in, err2 := l.stream(1, true, window)
+	out, err1 := l.stream(false, window)
+	in, err2 := l.stream(true, window)
 	return (out.Bits + in.Bits) / (8 << 20), (out.BitsPerSecond + in.BitsPerSecond) / 2, errors.Join(err1, err2)
 }
 

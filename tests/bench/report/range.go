@@ -17,11 +17,17 @@ func (f *Figures) PrintRange(rounds Rounds, name, unit string) {
 
 // span returns the lowest and the highest value of a round as text. There must be a measurement.
 func (r Rounds) span(name string) string {
+	low, high := r.Range(name)
+	return fmt.Sprintf("%.2f to %.2f", low, high)
+}
+
+// Range returns the lowest and the highest value of a round. There must be a measurement.
+func (r Rounds) Range(name string) (low, high float64) {
 	var values []float64
 	for one := range slices.Chunk(r, 1) {
 		if value, ok := one.Value(name); ok {
 			values = append(values, value)
 		}
 	}
-	return fmt.Sprintf("%.2f to %.2f", slices.Min(values), slices.Max(values))
+	return slices.Min(values), slices.Max(values)
 }

@@ -77,7 +77,7 @@ func Main(args []string) int {
 	_ = fs.Parse(args[1:])
 	run := map[string]func(options) (Result, error){
 		"pump": carry, "tcp": tcp, "receive": receive, "send": send, "flows": flows, "vmm": vmm, "plain": plain,
-		"relay": relay,
+		"relay": relay, "client": client,
 	}[args[0]]
 	r, err := run(o)
 	if err == nil {

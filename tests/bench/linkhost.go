@@ -1,0 +1,249 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"net/rpc"
+	"net/rpc/jsonrpc"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/prometheus/procfs"
+
+	"mknet/tests/bench/report"
+	"mknet/tests/bench/side"
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/process"
+)
+
+const linkCommand = "link-host" // the first argument of a linkHost's process
+
+// The measures of a row. A round that has stalled has no other.
+const (
+	speedMeasure  = "speed"  // Gbit/s of payload
+	timeMeasure   = "time"   // median of the requests, ms
+	cpuMeasure    = "cpu"    // of the carriers: s/Gbit, or us for a request on an idle link
+	packetMeasure = "packet" // mean bytes on the uplink, after GRO
+	memoryMeasure = "memory" // sum of the carriers' largest resident sets so far, MiB
+	stallMeasure  = "stall"  // 1
+)
+
+var clientArgs = []string{side.Command, "client", "-to", netlab.InternetAddr}
+
+// linkRequest either starts a link or measures a row.
+type linkRequest struct {
+	Link, Bin, Older, Kernel string
+
+	Row    string
+	Window time.Duration
+}
+
+type linkReply struct {
+	Sample report.Sample
+	Times  []float64 // of the requests, ms
+}
+
+// linkHost is a private host with one link. So each link has the same uplink and server, and no peer meets mknet's rules.
+type linkHost struct {
+	lab     *lab
+	server  *side.Server
+	client  *rpc.Client
+	process *process.Process // of the client
+	pids    []int            // of the carriers
+	uplink  uplink
+}
+
+func serveLink() int {
+	var h linkHost
+	netlab.Work(func(r linkRequest) (linkReply, error) {
+		if r.Link != "" {
+			return linkReply{}, h.start(r)
+		}
+		rows := allPumpRows()
+		reply, err := h.measure(rows[slices.IndexFunc(rows, func(row pumpRow) bool { return row.name == r.Row })], r.Window)
+		return reply, errors.Join(err, h.lab.check())
+	})
+	if err := h.close(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	return 0
+}
+
+func (h *linkHost) start(r linkRequest) (err error) {
+	links := allPumpLinks()
+	k := links[slices.IndexFunc(links, func(k link) bool { return k.name == r.Link })]
+	if err := h.prepare(options{bin: r.Bin, kernel: r.Kernel}); err != nil {
+		return err
+	}
+	if k.older {
+		h.lab.bin = r.Older
+	}
+	if k.program != "" { // a proxy's own sockets get their congestion control from this route
+		_, err := netlab.Try("ip", "route", "add", netlab.InternetAddr, "dev", netlab.UplinkName,
+			"congctl", side.CongestionControl)
+		if err != nil {
+			return err
+		}
+	}
+	if err := k.start(h.lab); err != nil {
+		return err
+	}
+	if err := h.startClient(); err != nil {
+		return err
+	}
+	for _, p := range h.lab.carriers {
+		h.pids = append(h.pids, p.Process.Pid)
+	}
+	if len(h.pids) == 0 { // a job: QEMU, its devices and the shim
+		all, err := descendants(h.process.Process.Pid)
+		for _, p := range all {
+			h.pids = append(h.pids, p.PID)
+		}
+		return err
+	}
+	return nil
+}
+
+// prepare makes the uplink, the server and the lab. The far end of the link is this host.
+func (h *linkHost) prepare(o options) (err error) {
+	if err := netlab.AddUplink(); err != nil {
+		return err
+	}
+	if _, err := netlab.Try("sh", "-ec", `ip netns attach "$0" $$`, far); err != nil {
+		return err
+	}
+	h.lab, err = newLab(o, near)
+	if err != nil {
+		return err
+	}
+	h.lab.tools = o.bin
+	h.lab.client = inside(near, self, clientArgs...)
+	return internet.Enter(func() (err error) {
+		h.server, err = side.Serve(netip.MustParseAddr(netlab.InternetAddr))
+		return err
+	})
+}
+
+// startClient returns when a request has passed the link.
+func (h *linkHost) startClient() (err error) {
+	in, errIn := h.lab.client.StdinPipe()
+	out, errOut := h.lab.client.StdoutPipe()
+	if err := errors.Join(errIn, errOut); err != nil {
+		return err
+	}
+	h.process, err = process.Start(h.lab.dir+"/client.log", h.lab.client)
+	if err != nil {
+		return err
+	}
+	h.client = jsonrpc.NewClient(side.Pipes{Reader: out, WriteCloser: in})
+	return h.lab.wait(func() error {
+		reply, err := h.measure(pumpRow{load: side.Load{Requests: side.BackToBack}}, time.Millisecond)
+		if err == nil && reply.Sample[stallMeasure] > 0 {
+			return errors.New("the server does not answer")
+		}
+		return err
+	})
+}
+
+func (h *linkHost) close() error {
+	if h.process != nil {
+		_ = h.process.Stop() // its status is that of the signal
+	}
+	if h.lab == nil {
+		return nil
+	}
+	return h.lab.close()
+}
+
+// call kills the client if it hangs, because a job's streams pass the link that is being measured.
+func (h *linkHost) call(method string, request, reply any) error {
+	const limit = 5 * time.Minute // includes a boot
+	late := time.AfterFunc(limit, h.process.Kill)
+	defer late.Stop()
+	return h.client.Call("Client."+method, request, reply)
+}
+
+func (h *linkHost) measure(row pumpRow, window time.Duration) (reply linkReply, err error) {
+	if row.uplink != h.uplink {
+		if err := row.uplink.apply(); err != nil {
+			return reply, err
+		}
+		h.uplink = row.uplink
+	}
+	window *= time.Duration(max(row.windows, 1))
+	row.load.Timeout = time.Second + 2*window
+	defer func() {
+		err = errors.Join(err, h.call("Stop", struct{}{}, nil))
+		h.server.Reset()
+	}()
+	if err := h.call("Start", row.load, nil); err != nil {
+		return reply, err
+	}
+	if row.load.Flows > 0 {
+		time.Sleep(window / 4) // to leave slow start, and fill the queues
+	}
+	reply, err = h.watch(row.load, window)
+	if err != nil || reply.Sample[stallMeasure] > 0 {
+		return reply, err
+	}
+	if row.uplink.segments > 0 {
+		reply.Sample[packetMeasure], err = meanPacketBytes()
+	}
+	reply.Sample[memoryMeasure] = h.peakMiB()
+	return reply, err
+}
+
+// watch measures one window of a load that is running.
+func (h *linkHost) watch(load side.Load, window time.Duration) (linkReply, error) {
+	begin := time.Now()
+	before := h.cpuTime()
+	uploaded := make(chan side.Transfer, 1)
+	if load.Upload {
+		go func() { uploaded <- h.server.Watch(window) }()
+	}
+	var outcome side.Outcome
+	err := h.call("Measure", window, &outcome)
+	cpuSeconds := (h.cpuTime() - before).Seconds()
+	cores := cpuSeconds / time.Since(begin).Seconds()
+	transfer := outcome.Download
+	if load.Upload {
+		transfer = <-uploaded
+	}
+	if err != nil || outcome.TimedOut || transfer.Stalled {
+		return linkReply{Sample: report.Sample{stallMeasure: 1}}, err
+	}
+	reply := linkReply{Sample: report.Sample{}}
+	for _, seconds := range outcome.Times {
+		reply.Times = append(reply.Times, 1000*seconds)
+	}
+	if len(reply.Times) > 0 {
+		reply.Sample[timeMeasure] = report.Median(reply.Times)
+		reply.Sample[cpuMeasure] = 1e6 * cpuSeconds / float64(len(reply.Times))
+	}
+	if load.Flows > 0 {
+		speed := 8 * transfer.Bytes / transfer.Seconds / 1e9
+		reply.Sample[speedMeasure] = speed
+		reply.Sample[cpuMeasure] = cores / speed
+	}
+	return reply, nil
+}
+
+func (h *linkHost) cpuTime() (sum time.Duration) {
+	for _, pid := range h.pids {
+		sum += timeOfPID(pid)
+	}
+	return sum
+}
+
+func (h *linkHost) peakMiB() (sum float64) {
+	for _, pid := range h.pids {
+		if p, err := procfs.NewProc(pid); err == nil { // lab.check reports a carrier that has ended
+			status, _ := p.NewStatus()
+			sum += float64(status.VmHWM) / (1 << 20)
+		}
+	}
+	return sum
+}

@@ -1,0 +1,135 @@
+package side
+
+import (
+	"errors"
+	"io"
+	"net/netip"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// service is a port of the Server.
+type service int
+
+const (
+	downloadService service = 5001 + iota
+	uploadService
+	echoService         // returns each request
+	downloadEchoService // first sends busyBytes
+	uploadEchoService   // first takes busyBytes
+	oneEchoService      // returns one request, and closes
+	datagramService
+)
+
+const (
+	requestBytes = 1000
+	busyBytes    = 2 << 20
+)
+
+// Server is the other end of a Client. It runs until the process ends.
+type Server struct {
+	received meter
+
+	mu    sync.Mutex
+	flows *flowGroup
+}
+
+// Serve opens the server's sockets in the network namespace of the calling thread.
+func Serve(address netip.Addr) (*Server, error) {
+	reserveProcessors()
+	server := &Server{flows: new(flowGroup)}
+	for port := downloadService; port <= datagramService; port++ {
+		s, err := openSocket(port)
+		if err != nil {
+			return nil, err
+		}
+		if err := unix.Bind(s.fd, port.at(address)); err != nil {
+			return nil, err
+		}
+		if port == datagramService {
+			go func() {
+				defer s.Close()
+				server.received.serveBursts(s)
+			}()
+			continue
+		}
+		if err := unix.Listen(s.fd, 1024); err != nil {
+			return nil, err
+		}
+		go server.accept(s, port)
+	}
+	return server, nil
+}
+
+// Watch measures the uploads.
+func (v *Server) Watch(window time.Duration) Transfer { return v.received.watch(window) }
+
+// Reset ends all connections.
+func (v *Server) Reset() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	_ = v.flows.stop() // the client has reset them
+	v.flows = new(flowGroup)
+}
+
+func (v *Server) accept(listener socket, port service) {
+	defer listener.Close()
+	for {
+		fd, _, err := unix.Accept4(listener.fd, unix.SOCK_CLOEXEC)
+		if errors.Is(err, unix.EINTR) || errors.Is(err, unix.ECONNABORTED) {
+			continue
+		}
+		if err != nil {
+			return
+		}
+		s := newSocket(fd)
+		if port == oneEchoService { // without a second thread to wake
+			_ = errors.Join(s.setTimeout(time.Second), echoer(s, port)(), s.Close()) // the client reports a failure
+			continue
+		}
+		v.mu.Lock()
+		switch port {
+		case downloadService:
+			v.flows.run(s, afterFirstByte(s, writer(s)))
+		case uploadService:
+			v.flows.run(s, v.received.reader(s))
+		default:
+			v.flows.run(s, echoer(s, port))
+		}
+		v.mu.Unlock()
+	}
+}
+
+// afterFirstByte delays a download until the client has opened all its connections.
+func afterFirstByte(s socket, step func() error) func() error {
+	return withPrelude(step, func() error {
+		_, err := s.Read(make([]byte, 1))
+		return err
+	})
+}
+
+// echoer returns the step of a flow that answers requests.
+func echoer(s socket, port service) func() error {
+	request := make([]byte, requestBytes)
+	step := func() error {
+		if _, err := io.ReadFull(s, request); err != nil {
+			return err
+		}
+		_, err := s.Write(request)
+		return err
+	}
+	return withPrelude(step, func() error { return keepBusy(s, port == downloadEchoService, port == uploadEchoService) })
+}
+
+// keepBusy sends or receives busyBytes, or does nothing.
+func keepBusy(s socket, sends, receives bool) (err error) {
+	switch {
+	case sends:
+		_, err = s.Write(make([]byte, busyBytes))
+	case receives:
+		_, err = io.CopyN(io.Discard, s, busyBytes)
+	}
+	return err
+}
