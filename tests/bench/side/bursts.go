@@ -71,7 +71,7 @@ func (m *meter) serveBursts(s socket) {
 	out := make([]byte, burstBytes)
 	var answered uint64
 	for {
-		n, client, err := unix.Recvfrom(s.fd, in, 0)
+		n, client, err := unix.Recvfrom(int(s), in, 0)
 		if errors.Is(err, unix.EINTR) {
 			continue
 		}
@@ -80,14 +80,14 @@ func (m *meter) serveBursts(s socket) {
 		}
 		if n < datagramBytes {
 			for at := 0; at < n; at += numberBytes {
-				_ = unix.Sendto(s.fd, numbered(out, binary.BigEndian.Uint64(in[at:])), 0, client) // UDP may lose it
+				_ = unix.Sendto(int(s), numbered(out, binary.BigEndian.Uint64(in[at:])), 0, client) // UDP may lose it
 			}
 			continue
 		}
 		m.bytes.Add(int64(n))
 		if number := lastNumber(in[:n]); number != answered {
 			answered = number
-			_ = unix.Sendto(s.fd, numbered(out[:numberBytes], number), 0, client)
+			_ = unix.Sendto(int(s), numbered(out[:numberBytes], number), 0, client)
 		}
 	}
 }

@@ -28,8 +28,8 @@ const (
 
 // Several connections give enough samples for a percentile, even if each request waits long.
 const (
-	sparseConnections = 10
-	sparseInterval    = 25 * time.Millisecond
+	sparseConnections = 16
+	sparseInterval    = 40 * time.Millisecond
 )
 
 // Load is the traffic of one measurement.
@@ -60,7 +60,7 @@ type Client struct {
 
 // client serves a Client on the standard streams.
 func client(o options) (Result, error) {
-	reserveProcessors()
+	bypassScheduler()
 	server, err := netip.ParseAddr(o.to)
 	if err != nil {
 		return Result{}, err
@@ -133,10 +133,10 @@ func (c *Client) connect(port service) (socket, error) {
 	}
 	err = s.setTimeout(c.load.Timeout)
 	if err == nil {
-		err = unix.Connect(s.fd, port.at(c.server))
+		err = unix.Connect(int(s), port.at(c.server))
 	}
 	for errors.Is(err, unix.EINTR) {
-		err = unix.Connect(s.fd, port.at(c.server))
+		err = unix.Connect(int(s), port.at(c.server))
 	}
 	if err != nil {
 		return s, errors.Join(os.NewSyscallError("connect", err), s.Close())

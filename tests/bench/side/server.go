@@ -38,14 +38,14 @@ type Server struct {
 
 // Serve opens the server's sockets in the network namespace of the calling thread.
 func Serve(address netip.Addr) (*Server, error) {
-	reserveProcessors()
+	bypassScheduler()
 	server := &Server{flows: new(flowGroup)}
 	for port := downloadService; port <= datagramService; port++ {
 		s, err := openSocket(port)
 		if err != nil {
 			return nil, err
 		}
-		if err := unix.Bind(s.fd, port.at(address)); err != nil {
+		if err := unix.Bind(int(s), port.at(address)); err != nil {
 			return nil, err
 		}
 		if port == datagramService {
@@ -55,7 +55,7 @@ func Serve(address netip.Addr) (*Server, error) {
 			}()
 			continue
 		}
-		if err := unix.Listen(s.fd, 1024); err != nil {
+		if err := unix.Listen(int(s), 1024); err != nil {
 			return nil, err
 		}
 		go server.accept(s, port)
@@ -77,14 +77,14 @@ func (v *Server) Reset() {
 func (v *Server) accept(listener socket, port service) {
 	defer listener.Close()
 	for {
-		fd, _, err := unix.Accept4(listener.fd, unix.SOCK_CLOEXEC)
+		fd, _, err := unix.Accept4(int(listener), unix.SOCK_CLOEXEC)
 		if errors.Is(err, unix.EINTR) || errors.Is(err, unix.ECONNABORTED) {
 			continue
 		}
 		if err != nil {
 			return
 		}
-		s := newSocket(fd)
+		s := socket(fd)
 		if port == oneEchoService { // without a second thread to wake
 			_ = errors.Join(s.setTimeout(time.Second), echoer(s, port)(), s.Close()) // the client reports a failure
 			continue

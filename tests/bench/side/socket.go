@@ -2,12 +2,15 @@ package side
 
 import (
 	"errors"
+	"io"
 	"net/netip"
-	"os"
+	"os/signal"
 	"runtime"
+	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -16,15 +19,50 @@ import (
 const CongestionControl = "cubic"
 
 // socket is a blocking socket, because Go's poller would cost more than the packets.
-type socket struct {
-	*os.File
-	fd int
+//
+// Its reads and writes also bypass Go's scheduler. Otherwise the runtime's monitor wakes thousands of times a second,
+// which costs a tenth of a core, and more in an emulated child. See bypassScheduler.
+type socket int
+
+// bypassScheduler prepares the process for goroutines that block without the scheduler's knowledge. Each needs its
+// own processor, and none can be preempted. So garbage is collected only by flowGroup.stop, when no flow runs.
+func bypassScheduler() {
+	const mostFlows = 64
+	runtime.GOMAXPROCS(mostFlows + 8)
+	debug.SetGCPercent(-1)
+	signal.Ignore(unix.SIGURG) // the signal of preemption
 }
 
-func newSocket(fd int) socket { return socket{os.NewFile(uintptr(fd), "socket"), fd} }
+func (s socket) call(trap uintptr, b []byte) (int, error) {
+	for {
+		n, _, errno := unix.RawSyscall(trap, uintptr(s), uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)))
+		if errno == 0 {
+			return int(n), nil
+		}
+		if errno != unix.EINTR {
+			return 0, errno
+		}
+	}
+}
 
-// reserveProcessors gives each flow a processor of Go's scheduler, so that no blocking call loses its own.
-func reserveProcessors() { runtime.GOMAXPROCS(80) }
+func (s socket) Read(b []byte) (int, error) {
+	n, err := s.call(unix.SYS_READ, b)
+	if n == 0 && err == nil {
+		return 0, io.EOF
+	}
+	return n, err
+}
+
+func (s socket) Write(b []byte) (written int, err error) {
+	for written < len(b) && err == nil {
+		var n int
+		n, err = s.call(unix.SYS_WRITE, b[written:])
+		written += n
+	}
+	return written, err
+}
+
+func (s socket) Close() error { return unix.Close(int(s)) }
 
 // openSocket opens a socket for a service. An accepted connection inherits its options.
 func openSocket(s service) (socket, error) {
@@ -34,7 +72,7 @@ func openSocket(s service) (socket, error) {
 	}
 	fd, err := unix.Socket(unix.AF_INET, kind|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return socket{}, err
+		return 0, err
 	}
 	switch s {
 	case datagramService:
@@ -46,9 +84,9 @@ func openSocket(s service) (socket, error) {
 		err = unix.SetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_CONGESTION, CongestionControl)
 	}
 	if err != nil {
-		return socket{}, errors.Join(err, unix.Close(fd))
+		return 0, errors.Join(err, unix.Close(fd))
 	}
-	return newSocket(fd), nil
+	return socket(fd), nil
 }
 
 func (s service) at(server netip.Addr) unix.Sockaddr {
@@ -59,8 +97,8 @@ func (s service) at(server netip.Addr) unix.Sockaddr {
 func (s socket) setTimeout(limit time.Duration) error {
 	t := unix.NsecToTimeval(limit.Nanoseconds())
 	return errors.Join(
-		unix.SetsockoptTimeval(s.fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &t),
-		unix.SetsockoptTimeval(s.fd, unix.SOL_SOCKET, unix.SO_SNDTIMEO, &t))
+		unix.SetsockoptTimeval(int(s), unix.SOL_SOCKET, unix.SO_RCVTIMEO, &t),
+		unix.SetsockoptTimeval(int(s), unix.SOL_SOCKET, unix.SO_SNDTIMEO, &t))
 }
 
 // timedOut reports whether a call has reached the limit of setTimeout: socket(7).
@@ -101,13 +139,14 @@ func (g *flowGroup) run(s socket, step func() error) {
 func (g *flowGroup) stop() error {
 	g.stopping.Store(true)
 	for _, s := range g.sockets {
-		_ = unix.SetsockoptLinger(s.fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
-		_ = unix.Shutdown(s.fd, unix.SHUT_RDWR) // wakes the flow; fails if the peer was first
+		_ = unix.SetsockoptLinger(int(s), unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
+		_ = unix.Shutdown(int(s), unix.SHUT_RDWR) // wakes the flow; fails if the peer was first
 	}
 	g.running.Wait()
 	for _, s := range g.sockets {
 		s.Close()
 	}
+	runtime.GC()
 	return g.err
 }
 
