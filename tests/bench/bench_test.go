@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"path/filepath"
@@ -22,44 +23,55 @@ func TestMain(m *testing.M) {
 	netlab.Main(m)
 }
 
-// A very short round measures each row. A busy machine may stall some, so the test asks for no speed.
+// A very short round measures each row, with plausible values.
 func TestPumpRoundMeasuresEverything(t *testing.T) {
 	suite.Slow(t)
 	netlab.Clean(t)
 	netlab.Program(t, "mk-shim")
 	netlab.Program(t, "mk-agent")
-	o := options{rounds: 1, window: 60 * time.Millisecond, bin: filepath.Dir(netlab.Program(t, "mknetd"))}
-	for _, row := range namespaceStage.rows {
-		o.parts = append(o.parts, row.name)
+	o := options{window: 80 * time.Millisecond, bin: filepath.Dir(netlab.Program(t, "mknetd"))}
+	hosts, errs := startLinks(o, namespaceStage.selected(options{only: []string{mknet, sealedLink, side.Messages}}).links)
+	netlab.Must(t, errors.Join(errs...)) // a request has passed each link
+	for _, host := range hosts {
+		defer func() { netlab.Must(t, host.Close()) }()
 	}
-	o.only = []string{mknet}
-	figures, err := benchPump(o)
-	netlab.Must(t, err)
-	o.only = []string{sealedLink, side.Messages}
-	o.parts = []string{"request"}
-	more, err := benchPump(o)
-	netlab.Must(t, err)
-	figures = append(figures, more...)
-
-	want := func(variant, measure string, least, most float64) {
-		stalls, measured := figures.Find(variant + "." + stallMeasure)
-		f, _ := figures.Find(variant + "." + measure)
-		if !measured || (stalls.Value == 0 && (f.Value < least || f.Value > most)) {
-			t.Errorf("%s.%s: %+v, want a stall or %g to %g", variant, measure, f, least, most)
-		}
+	packets := map[string][2]float64{
+		"seg1":     {100, side.MTUBytes},
+		"seg1-gro": {side.MTUBytes + 1, 1 << 16},
+		"seg4":     {100, 4 * side.MTUBytes},
 	}
-	for _, row := range namespaceStage.rows {
+	for i, row := range namespaceStage.rows {
+		sample := sampleWithoutStall(t, hosts[i%len(hosts)], row.name, o.window)
+		want := map[string][2]float64{cpuMeasure: {1e-4, 1e8}, memoryMeasure: {1, 1e4}}
 		if row.load.Flows > 0 {
-			want(mknet+"."+row.name, speedMeasure, 1e-6, 1e4)
+			want[speedMeasure] = [2]float64{1e-6, 1e4}
 		}
 		if row.load.Requests != side.NoRequests {
-			want(mknet+"."+row.name, timeMeasure, 1e-3, 1e6)
+			want[timeMeasure] = [2]float64{1e-3, 1e6}
+		}
+		if limits, ok := packets[row.name]; ok {
+			want[packetMeasure] = limits
+		}
+		for measure, limits := range want {
+			if value := sample[measure]; value < limits[0] || value > limits[1] {
+				t.Errorf("%s.%s: %g, want %g to %g", row.name, measure, value, limits[0], limits[1])
+			}
 		}
 	}
-	want(mknet+".seg1", packetMeasure, 0, side.MTUBytes)
-	want(mknet+".seg4", packetMeasure, 0, 4*side.MTUBytes)
-	want(sealedLink+".request", timeMeasure, 1e-3, 1e6)
-	want(side.Messages+".request", timeMeasure, 1e-3, 1e6)
+}
+
+// sampleWithoutStall tries longer windows, because a busy machine stalls a short one.
+func sampleWithoutStall(t *testing.T, host *netlab.Worker, row string, window time.Duration) report.Sample {
+	t.Helper()
+	for ; window < time.Minute; window *= 3 {
+		var reply linkReply
+		netlab.Must(t, host.Ask(linkRequest{Row: row, Window: window}, &reply))
+		if reply.Sample[stallMeasure] == 0 {
+			return reply.Sample
+		}
+	}
+	t.Fatalf("%s stalls in each window", row)
+	return nil
 }
 
 func TestFirstPacketIsMeasured(t *testing.T) {

@@ -45,6 +45,8 @@ type linkReply struct {
 	Times  []float64 // of the requests, ms
 }
 
+var stalled = linkReply{Sample: report.Sample{stallMeasure: 1}}
+
 // linkHost is a private host with one link. So each link has the same uplink and server, and no peer meets mknet's rules.
 type linkHost struct {
 	lab     *lab
@@ -189,10 +191,14 @@ func (h *linkHost) measure(row pumpRow, window time.Duration) (reply linkReply, 
 	if err != nil || reply.Sample[stallMeasure] > 0 {
 		return reply, err
 	}
-	if row.uplink.segments > 0 {
-		reply.Sample[packetMeasure], err = meanPacketBytes()
-	}
 	reply.Sample[memoryMeasure] = h.peakMiB()
+	if row.uplink.segments == 0 {
+		return reply, nil
+	}
+	reply.Sample[packetMeasure], err = meanPacketBytes()
+	if reply.Sample[packetMeasure] == 0 {
+		return stalled, err
+	}
 	return reply, err
 }
 
@@ -213,7 +219,7 @@ func (h *linkHost) watch(load side.Load, window time.Duration) (linkReply, error
 		transfer = <-uploaded
 	}
 	if err != nil || outcome.TimedOut || transfer.Stalled {
-		return linkReply{Sample: report.Sample{stallMeasure: 1}}, err
+		return stalled, err
 	}
 	reply := linkReply{Sample: report.Sample{}}
 	for _, seconds := range outcome.Times {

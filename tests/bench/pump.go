@@ -107,7 +107,7 @@ func (s pumpStage) run(o options) (results *pumpResults, err error) {
 				var reply linkReply
 				if err := hosts[i].Ask(linkRequest{Row: row.name, Window: o.window}, &reply); err != nil {
 					fail(results.links[i], fmt.Errorf("%s: %w", row.name, err))
-					reply.Sample = report.Sample{stallMeasure: 1}
+					reply = stalled
 				}
 				results.add(results.links[i].name, row.name, reply)
 			}

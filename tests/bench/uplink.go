@@ -40,7 +40,7 @@ func (u uplink) apply() error {
 
 // meanPacketBytes samples the IPv4 packets that the host gets from its uplink, after GRO. It returns 0 if none came.
 func meanPacketBytes() (float64, error) {
-	const enough, limit = 200, 50 * time.Millisecond
+	const enough, limit = 100, 250 * time.Millisecond
 	link, err := net.InterfaceByName(netlab.UplinkName)
 	if err != nil {
 		return 0, err
