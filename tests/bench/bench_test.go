@@ -153,7 +153,7 @@ func TestTablesShowStallsAndMissingSamples(t *testing.T) {
 	}
 	netlab.Contains(t, p.tables(new(report.Figures)),
 		"| one upload, Gbit/s | 5.0 (4.0 to 6.0) | 7.0 (6.0 to 8.0); stalled in 1 of 3 |",
-		"| one upload, Gbit/s | 0.75 (0.50 to 1.00); stalled in 1 of 3 |",
+		"| one upload, x | 0.75 (0.50 to 1.00); stalled in 1 of 3 |",
 		"| a request on an idle link, ms | 3.0 (3.0 to 3.0) | stalled in 3 of 3 |",
 		"| a request on an idle link: p99, ms | 70 | only 0 samples; stalled in 3 of 3 |")
 }

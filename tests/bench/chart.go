@@ -24,7 +24,7 @@ const panelWidth, labelWidth, longestBar, barPitch = 450, 205, 150, 19
 func pumpChart(markdown string) string {
 	titles, lines := firstTable(markdown)
 	var panels strings.Builder
-	count, height := 0, 0
+	var count, height int
 	for _, name := range chartLines {
 		var bars []chartBar
 		for i, cell := range lines[name] {

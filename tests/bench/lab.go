@@ -79,7 +79,8 @@ func inside(ns, program string, args ...string) *exec.Cmd {
 // start starts a program that carries packets.
 func (l *lab) start(ns string, program string, args ...string) error {
 	cmd := inside(ns, program, args...)
-	cmd.Env, cmd.Dir = append(os.Environ(), "LOG_LEVEL=error"), l.dir // for wireguard-go
+	cmd.Env = append(os.Environ(), "LOG_LEVEL=error") // for wireguard-go
+	cmd.Dir = l.dir
 	p, err := process.Start(filepath.Join(l.dir, ns+".log"), cmd)
 	if err == nil {
 		l.carriers = append(l.carriers, p)

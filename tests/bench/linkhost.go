@@ -47,7 +47,7 @@ type linkReply struct {
 
 var stalled = linkReply{Sample: report.Sample{stallMeasure: 1}}
 
-// linkHost is a private host with one link. So each link has the same uplink and server, and no peer meets mknet's rules.
+// linkHost is a private host with one link. So all have the same path to a server, and no peer meets mknet's rules.
 type linkHost struct {
 	lab     *lab
 	server  *side.Server

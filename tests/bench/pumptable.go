@@ -87,9 +87,12 @@ func (p *pumpResults) tables(figures *report.Figures) string {
 	compared := slices.DeleteFunc(slices.Concat(results, details), func(line pumpLine) bool {
 		return slices.Contains([]string{tailMeasure, memoryMeasure, packetMeasure}, line.measure)
 	})
+	for i := range compared {
+		compared[i].unit = "x"
+	}
 	return text + linesTable("ratios", ratioTitles, compared, func(line pumpLine, i int) string {
 		name := fmt.Sprintf("%s.%[3]s.%[4]s/%[2]s.%[3]s", pairs[i][0], pairs[i][1], line.row, line.measure)
-		return p.withStalls(p.withRange(figures, name, "x"), pairs[i][0]+"."+line.row, pairs[i][1]+"."+line.row)
+		return p.withStalls(p.withRange(figures, name, line.unit), pairs[i][0]+"."+line.row, pairs[i][1]+"."+line.row)
 	})
 }
 

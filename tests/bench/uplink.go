@@ -25,7 +25,8 @@ const groDelay = 50 * time.Microsecond
 // apply changes both ends of the veth. It uses GRO only if the sender has no TSO: veth_skb_is_eligible_for_gro in
 // Linux's drivers/net/veth.c.
 func (u uplink) apply() error {
-	gro, tso := "off", "on"
+	gro := "off"
+	tso := "on"
 	var delay time.Duration
 	if u.gro {
 		gro, tso = tso, gro

@@ -116,7 +116,8 @@ func (l *lab) measureOnVsock(k link, s report.Sample) error {
 
 // stream runs one flow from the near namespace to the far one, or in reverse.
 func (l *lab) stream(reverse bool, window time.Duration) (side.Result, error) {
-	client, server := "source", "sink"
+	client := "source"
+	server := "sink"
 	if reverse {
 		client, server = server, client
 	}
