@@ -1,9 +1,11 @@
 package pump
 
 import (
+	"cmp"
 	"encoding/binary"
-	"math/bits"
 	"net/netip"
+
+	"mknet/internal/inetsum"
 )
 
 // Drop is the reason why a packet was not delivered. Its text is the label of a counter.
@@ -137,23 +139,7 @@ func (c *Check) Vnet(b []byte) Drop {
 
 // checksum is the internet checksum of b (RFC 1071). Zero means "none" in UDP, so it
 // becomes 0xffff, like in the kernel.
-func checksum(b []byte) uint16 {
-	var sum, carry uint64
-	for ; len(b) >= 8; b = b[8:] {
-		sum, carry = bits.Add64(sum, binary.BigEndian.Uint64(b), carry)
-	}
-	var rest [8]byte
-	copy(rest[:], b)
-	sum, carry = bits.Add64(sum, binary.BigEndian.Uint64(rest[:]), carry)
-	sum = sum>>32 + sum&0xffffffff + carry
-	for sum > 0xffff {
-		sum = sum>>16 + sum&0xffff
-	}
-	if sum == 0xffff {
-		return 0xffff
-	}
-	return ^uint16(sum)
-}
+func checksum(b []byte) uint16 { return cmp.Or(^inetsum.Add(0, b), 0xffff) }
 
 // ip checks the IP headers of p.
 func (c *Check) ip(p []byte) (Drop, network) {

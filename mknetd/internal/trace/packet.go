@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"mknet/internal/inetsum"
 	"mknet/spec/policy"
 )
 
@@ -19,7 +20,7 @@ func packet(f flow, sourcePort uint16) []byte {
 	}
 	b := slices.Concat([]byte{0x45, 0, 0, 0, 0, 0, 0, 0, hops, f.number(), 0, 0}, f.From.AsSlice(), f.To.AsSlice())
 	binary.BigEndian.PutUint16(b[2:], uint16(len(b)+len(body)))
-	binary.BigEndian.PutUint16(b[10:], checksum(b))
+	binary.BigEndian.PutUint16(b[10:], ^inetsum.Add(0, b))
 	return append(b, body...)
 }
 
@@ -46,21 +47,7 @@ func segment(f flow, sourcePort uint16) []byte {
 	if f.number() == uint8(policy.ICMP) {
 		pseudo = nil
 	}
-	binary.BigEndian.PutUint16(b[at:], cmp.Or(checksum(append(pseudo, b...)), 0xffff)) // in UDP, 0 means "none"
+	sum := ^inetsum.Add(inetsum.Add(0, pseudo), b)
+	binary.BigEndian.PutUint16(b[at:], cmp.Or(sum, 0xffff)) // in UDP, 0 means "none"
 	return b
-}
-
-// checksum is the one of RFC 1071.
-func checksum(b []byte) uint16 {
-	if len(b)%2 == 1 {
-		b = append(b[:len(b):len(b)], 0)
-	}
-	sum := uint32(0)
-	for i := 0; i < len(b); i += 2 {
-		sum += uint32(binary.BigEndian.Uint16(b[i:]))
-	}
-	for sum>>16 != 0 {
-		sum = sum&0xffff + sum>>16
-	}
-	return ^uint16(sum)
 }
