@@ -25,10 +25,12 @@ type sender struct {
 	buf    []byte // room for the header of a sealed frame, then frames
 	packet wire.Type
 	header int // bytes of the virtio-net header
-	udp    coalescer
+	// offloads are those of both ends. They decide which packets may be joined.
+	offloads wire.Offloads
 
 	// The batch that is being collected.
 	end      int // end of the frames in buf
+	lastAt   int // offset of the last frame's packet
 	frames   int
 	ipBytes  int
 	packets  int // packets read from the queue; a frame may hold several datagrams
@@ -40,14 +42,17 @@ func newSender(s *session, l *lane, vnet bool) *sender {
 	b := &sender{s: s, lane: l, buf: make([]byte, wire.HeaderBytes+wire.MaxBatchBytes+wire.SealOverheadBytes), packet: wire.Data}
 	if vnet {
 		b.packet, b.header = wire.DataVnet, wire.VnetHeaderBytes
-		b.udp.on = s.cfg.LocalOffloads.And(s.cfg.PeerOffloads)&wire.OffloadUSO4 != 0
+		b.offloads = s.cfg.LocalOffloads.And(s.cfg.PeerOffloads)
 	}
 	b.reset()
 	return b
 }
 
 func (b *sender) reset() {
-	b.end, b.frames, b.ipBytes, b.packets, b.udp.open = wire.HeaderBytes, 0, 0, 0, false
+	b.end = wire.HeaderBytes
+	b.frames = 0
+	b.ipBytes = 0
+	b.packets = 0
 }
 
 // send carries packets from a queue to a lane until the session ends. Without credit it
@@ -136,7 +141,7 @@ func (b *sender) read(fd, room, messages int) bool {
 			b.err = io.ErrUnexpectedEOF
 			return true
 		case errors.Is(err, unix.EAGAIN):
-			burst := b.packets > 1 && (b.lane.index > 0 || b.udp.open)
+			burst := b.packets > 1 && b.endsWithDatagram()
 			if !burst || tries == yields {
 				return b.frames > 0
 			}
@@ -152,19 +157,27 @@ func (b *sender) read(fd, room, messages int) bool {
 	return true
 }
 
+// endsWithDatagram reports whether more datagrams could join the last frame.
+func (b *sender) endsWithDatagram() bool {
+	last, ok := parseSegments(b.buf[b.lastAt:b.end])
+	return ok && last.protocol == unix.IPPROTO_UDP && b.offloads&wire.OffloadUSO4 != 0
+}
+
 // add adds the n bytes at buf[at] to the batch. There is room for a header before them.
 func (b *sender) add(at, n int) {
 	b.packets++
-	p := b.buf[at : at+n]
-	if more := b.udp.join(b.buf, b.end, p); more > 0 {
-		b.end += more
-		b.ipBytes += more
-		wire.PutHeader(b.buf[b.udp.at-wire.HeaderBytes:], b.packet, b.end-b.udp.at)
-		return
+	added := 0
+	if b.frames > 0 {
+		added = join(b.buf[b.lastAt:b.end], b.buf[at:at+n], b.offloads)
 	}
-	wire.PutHeader(b.buf[b.end:], b.packet, n)
-	b.udp.begin(p, at)
-	b.end = at + n
-	b.frames++
-	b.ipBytes += n - b.header
+	if added > 0 {
+		b.end += added
+		b.ipBytes += added
+	} else {
+		b.lastAt = at
+		b.end = at + n
+		b.frames++
+		b.ipBytes += n - b.header
+	}
+	wire.PutHeader(b.buf[b.lastAt-wire.HeaderBytes:], b.packet, b.end-b.lastAt)
 }

@@ -7,11 +7,13 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	wire "mknet/spec/pump"
 )
 
-// udpFamily builds datagrams without the offsets of coalesce.go. Each letter of layout is one byte of their headers:
-// F belongs to the flow, a dot may differ, and an exclamation mark must have its value.
+// udpFamily builds datagrams without the offsets of segments.go. Each letter of layout is one byte of their headers:
+// F belongs to the flow, a dot may differ, an exclamation mark must have its value, and S is a checksum.
 type udpFamily struct {
 	name    string
 	ipBytes int
@@ -19,13 +21,12 @@ type udpFamily struct {
 }
 
 var udpFamilies = []udpFamily{
-	{"IPv4", 20, "!!..!!!!!!" + "!F!!..!!F!..FFFFFFFF" + "FFFF!!.."},
-	{"IPv6", 40, "!!..!!!!!!" + "FFFF!!!F" + strings.Repeat("F", 32) + "FFFF!!.."},
+	{"IPv4", 20, "!!.!..!!!!" + "!F!!..!!F!SSFFFFFFFF" + "FFFF!!SS"},
+	{"IPv6", 40, "!!.!..!!!!" + "FFFF!!!F" + strings.Repeat("F", 32) + "FFFF!!SS"},
 }
 
 // datagram returns a packet as the TUN gives it. With a segmentBytes, it stands for several datagrams.
 func (f udpFamily) datagram(body []byte, segmentBytes int) []byte {
-	be16 := func(n int) []byte { return binary.BigEndian.AppendUint16(nil, uint16(n)) }
 	length := be16(8 + len(body))
 	addresses := payload(32, 0xfd)
 	ip := slices.Concat([]byte{0x60, 0, 0, 0}, length, []byte{17, 64}, addresses)
@@ -47,12 +48,17 @@ func (f udpFamily) datagram(body []byte, segmentBytes int) []byte {
 func TestBytesThatKeepDatagramsApart(t *testing.T) {
 	for i, f := range udpFamilies {
 		p := f.datagram(payload(64, 1), 0)
-		joined := func(packets ...[]byte) bool { return batchOf(true, packets).frames == 1 }
+		joined := func(packets ...[]byte) bool { return batchOf(wire.AllOffloads, packets).frames == 1 }
 		for at, letter := range f.layout {
 			what := fmt.Sprintf("%s, byte %d", f.name, at)
-			equal(t, what+" differs", joined(p, flipped(p, at)), letter == '.')
-			equal(t, what+" is changed in both", joined(flipped(p, at), flipped(p, at)), letter != '!')
-			equal(t, what+" is missing", datagram(p[:at:at]), 0)
+			changed := flipped(p, at)
+			if letter != 'S' {
+				resum(changed, f.ipBytes, unix.IPPROTO_UDP)
+			}
+			equal(t, what+" differs", joined(p, changed), letter == '.')
+			equal(t, what+" is changed in both", joined(changed, changed), letter == '.' || letter == 'F')
+			_, ok := parseSegments(p[:at:at])
+			equal(t, what+" is missing", ok, false)
 		}
 		equal(t, "another family", joined(p, udpFamilies[1-i].datagram(payload(64, 1), 0)), false)
 	}
@@ -84,24 +90,15 @@ func TestLimitsOfJoinedDatagrams(t *testing.T) {
 				}
 				want = append(want, f.datagram(all, segmentBytes))
 			}
-			equal(t, f.name+", "+name, bodies(t, batchOf(true, packets)), want)
+			equal(t, f.name+", "+name, bodies(t, batchOf(wire.AllOffloads, packets)), want)
 		}
 	}
 	for _, local := range wire.OffloadLadder {
 		for _, theirs := range wire.OffloadLadder {
 			b := newSender(&session{cfg: Config{LocalOffloads: local, PeerOffloads: theirs}}, nil, true)
-			equal(t, fmt.Sprintln("joins with", local, theirs), b.udp.on, local == wire.AllOffloads && theirs == local)
-		}
-	}
-}
-
-func TestLengthenCarriesForEachChecksum(t *testing.T) {
-	for rest := range 1 << 16 {
-		header := []byte{byte(rest >> 8), byte(rest), 0, 56}
-		sum := binary.BigEndian.AppendUint16(nil, folded(header))
-		lengthen(header[2:], sum, 1000, false)
-		if got := binary.BigEndian.Uint16(sum); got != folded(header) {
-			t.Fatalf("%x has the sum %04x, want %04x", header, got, folded(header))
+			p := udpFamilies[0].datagram(payload(64, 1), 0)
+			joins := join(slices.Grow(slices.Clone(p), 64), p, b.offloads) > 0
+			equal(t, fmt.Sprintln("joins with", local, theirs), joins, local == wire.AllOffloads && theirs == local)
 		}
 	}
 }

@@ -14,6 +14,19 @@ import (
 	"mknet/tests/lab/netlab"
 )
 
+// Offsets in an IPv4 datagram from the TUN.
+const (
+	atTOS      = atIP + 1
+	atTTL      = atIP + 8
+	atUDP      = atTransport4
+	atUDPTotal = atUDP + udpLength
+	atUDPSum   = atUDP + udpSum
+	atPayload  = atUDP + udpBytes
+)
+
+// uncut is the virtio-net header of a single IPv4 datagram.
+var uncut = wire.VnetHeader{Flags: wire.VnetNeedsCsum, CsumStart: 20, CsumOffset: 6}
+
 // gift returns a packet as a TUN gives it: with virtio-net header and unfinished checksum,
 // after the changes.
 func gift(payload []byte, change func(p []byte)) []byte {
@@ -35,17 +48,17 @@ func gift(payload []byte, change func(p []byte)) []byte {
 
 // finish sets the checksum of the IPv4 header and the partial checksum of UDP.
 func finish(p []byte) {
-	binary.BigEndian.PutUint16(p[atIPSum:], 0)
-	binary.BigEndian.PutUint16(p[atIPSum:], ^folded(p[atIP:atUDP]))
-	pseudo := append(slices.Clone(p[atSource:atUDP]), 0, 17, p[atUDPTotal], p[atUDPTotal+1])
+	binary.BigEndian.PutUint16(p[atSum4:], 0)
+	binary.BigEndian.PutUint16(p[atSum4:], ^folded(p[atIP:atUDP]))
+	pseudo := append(slices.Clone(p[atAddresses4:atUDP]), 0, 17, p[atUDPTotal], p[atUDPTotal+1])
 	binary.BigEndian.PutUint16(p[atUDPSum:], folded(pseudo))
 }
 
 // folded is the sum before the final complement of RFC 1071.
 func folded(b []byte) uint16 {
 	var s uint32
-	for i := 0; i+1 < len(b); i += 2 {
-		s += uint32(binary.BigEndian.Uint16(b[i:]))
+	for i, v := range b {
+		s += uint32(v) << (8 * (1 - i%2))
 	}
 	for s > 0xFFFF {
 		s = s&0xFFFF + s>>16
@@ -54,9 +67,8 @@ func folded(b []byte) uint16 {
 }
 
 // batchOf returns a sender after it has read these packets.
-func batchOf(uso bool, packets [][]byte) *sender {
-	b := newSender(&session{}, nil, true)
-	b.udp.on = uso
+func batchOf(offloads wire.Offloads, packets [][]byte) *sender {
+	b := newSender(&session{cfg: Config{LocalOffloads: wire.AllOffloads, PeerOffloads: offloads}}, nil, true)
 	for _, p := range packets {
 		at := b.end + wire.HeaderBytes
 		b.add(at, copy(b.buf[at:], p))
@@ -89,7 +101,7 @@ func cut(p []byte) [][]byte {
 		n := min(int(h.GSOSize), len(rest))
 		d := append(uncut.Append(nil), p[atIP:atPayload]...)
 		d = append(d, rest[:n]...)
-		binary.BigEndian.PutUint16(d[atTotal:], uint16(28+n))
+		binary.BigEndian.PutUint16(d[atLength4:], uint16(28+n))
 		binary.BigEndian.PutUint16(d[atUDPTotal:], uint16(8+n))
 		finish(d)
 		all, rest = append(all, d), rest[n:]
@@ -100,8 +112,13 @@ func cut(p []byte) [][]byte {
 func payload(n int, b byte) []byte { return bytes.Repeat([]byte{b}, n) }
 
 func TestCoalesce(t *testing.T) {
-	set := func(at int, v byte) func([]byte) { return func(p []byte) { p[at] = v } }
-	tcp := func(p []byte) { p[atIP+9] = 6 }
+	set := func(at int, v byte) func([]byte) {
+		return func(p []byte) {
+			p[at] = v
+			finish(p)
+		}
+	}
+	tcp := set(atProtocol4, unix.IPPROTO_TCP)
 	same := gift(payload(64, 1), nil)
 	many := func(n, size int) (all [][]byte) {
 		for i := range n {
@@ -115,7 +132,7 @@ func TestCoalesce(t *testing.T) {
 	}{
 		"one":                      {many(1, 64), []int{1}},
 		"a flow":                   {many(5, 64), []int{5}},
-		"no more than a kernel":    {many(maxCoalesced+1, 64), []int{maxCoalesced, 1}},
+		"no more than a kernel":    {many(maxJoinedDatagrams+1, 64), []int{maxJoinedDatagrams, 1}},
 		"no more than a packet":    {many(50, 1372), []int{47, 3}},
 		"the last may be shorter":  {[][]byte{same, same, gift(payload(3, 2), nil), same}, []int{3, 1}},
 		"a longer one does not":    {[][]byte{same, gift(payload(65, 2), nil), gift(payload(65, 3), nil)}, []int{1, 2}},
@@ -123,11 +140,11 @@ func TestCoalesce(t *testing.T) {
 		"empty":                    {[][]byte{same, gift(nil, nil), same}, []int{1, 1, 1}},
 		"another between":          {[][]byte{same, gift(payload(64, 2), set(atUDP+1, 9)), same}, []int{1, 1, 1}},
 		"other ports":              {[][]byte{same, gift(payload(64, 2), set(atUDP+3, 9))}, []int{1, 1}},
-		"other addresses":          {[][]byte{same, gift(payload(64, 2), set(atSource+7, 9))}, []int{1, 1}},
+		"other addresses":          {[][]byte{same, gift(payload(64, 2), set(atAddresses4+7, 9))}, []int{1, 1}},
 		"another class":            {[][]byte{same, gift(payload(64, 2), set(atTOS, 8))}, []int{1, 1}},
 		"another TTL":              {[][]byte{same, gift(payload(64, 2), set(atTTL, 1))}, []int{1, 1}},
-		"may be fragmented":        {[][]byte{same, gift(payload(64, 2), set(atFragment, 0))}, []int{1, 1}},
-		"a fragment":               {[][]byte{same, gift(payload(64, 2), set(atFragment, 0x60))}, []int{1, 1}},
+		"may be fragmented":        {[][]byte{same, gift(payload(64, 2), set(atFragment4, 0))}, []int{1, 1}},
+		"a fragment":               {[][]byte{same, gift(payload(64, 2), set(atFragment4, 0x60))}, []int{1, 1}},
 		"options":                  {[][]byte{same, gift(payload(64, 2), set(atIP, 0x46))}, []int{1, 1}},
 		"TCP":                      {[][]byte{gift(payload(64, 2), tcp), gift(payload(64, 2), tcp)}, []int{1, 1}},
 		"a finished checksum":      {[][]byte{same, gift(payload(64, 2), set(0, 0))}, []int{1, 1}},
@@ -135,11 +152,11 @@ func TestCoalesce(t *testing.T) {
 		"a checksum elsewhere":     {[][]byte{same, gift(payload(64, 2), set(6, 21))}, []int{1, 1}},
 		"already many (USO)":       {[][]byte{same, gift(payload(640, 2), set(1, wire.GSOUDPL4)), same}, []int{1, 1, 1}},
 		"UDP says another length":  {[][]byte{same, gift(payload(64, 2), set(atUDPTotal+1, 60))}, []int{1, 1}},
-		"IPv4 says another length": {[][]byte{same, gift(payload(64, 2), set(atTotal+1, 80))}, []int{1, 1}},
+		"IPv4 says another length": {[][]byte{same, gift(payload(64, 2), set(atLength4+1, 80))}, []int{1, 1}},
 		"no packet":                {[][]byte{same, same[:wire.VnetHeaderBytes+1], same}, []int{1, 1, 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := batchOf(true, c.packets)
+			b := batchOf(wire.AllOffloads, c.packets)
 			all := bodies(t, b)
 			if len(all) != len(c.frames) || b.frames != len(c.frames) || b.packets != len(c.packets) {
 				t.Fatalf("%d frames, counted as %d of %d packets, want %d of %d", len(all), b.frames, b.packets, len(c.frames), len(c.packets))
@@ -155,8 +172,8 @@ func TestCoalesce(t *testing.T) {
 				if d := check.Vnet(bytes.Clone(p)); c.frames[i] > 1 && d != wire.DropNone {
 					t.Errorf("frame %d: the peer drops it as %s", i, d)
 				}
-				if c.frames[i] > 1 && (binary.BigEndian.Uint16(p[atIPSum:]) != ^folded(zeroed(p[atIP:atUDP], 10))) {
-					t.Errorf("frame %d: checksum %04x of the IPv4 header", i, p[atIPSum:atIPSum+2])
+				if c.frames[i] > 1 && (binary.BigEndian.Uint16(p[atSum4:]) != ^folded(zeroed(p[atIP:atUDP], 10))) {
+					t.Errorf("frame %d: checksum %04x of the IPv4 header", i, p[atSum4:atSum4+2])
 				}
 				for _, d := range datagrams {
 					if !bytes.Equal(d, c.packets[next]) {
@@ -170,7 +187,7 @@ func TestCoalesce(t *testing.T) {
 			}
 		})
 	}
-	if b := batchOf(false, many(2, 64)); b.frames != 2 {
+	if b := batchOf(wire.OffloadLadder[1], many(2, 64)); b.frames != 2 {
 		t.Errorf("%d frames without USO, want 2", b.frames)
 	}
 }
@@ -195,10 +212,11 @@ func FuzzCoalesce(f *testing.F) {
 			packets = append(packets, gift(payload(5*int(choices[i+1]), choices[i]), func(p []byte) {
 				if field < min(atPayload, len(p)) {
 					p[field] ^= choices[i+1]
+					finish(p)
 				}
 			}))
 		}
-		b, check := batchOf(true, packets), wire.Check{MTUBytes: 1400}
+		b, check := batchOf(wire.AllOffloads, packets), wire.Check{MTUBytes: 1400}
 		next := 0
 		for _, p := range bodies(t, b) {
 			whole := next < len(packets) && bytes.Equal(p, packets[next])
@@ -293,7 +311,7 @@ func kernelCoalescesUDP(t *testing.T, f netlab.Family) {
 			s := l.counters[1].Snapshot()
 			// The first 200 datagrams have one size. Of the others each is longer or
 			// shorter than the one before.
-			if few := uint64(200/maxCoalesced + 1 + 100 + 10); uso != (s.TxPackets <= few) {
+			if few := uint64(200/maxJoinedDatagrams + 1 + 100 + 10); uso != (s.TxPackets <= few) {
 				t.Errorf("%d datagrams in %d frames, with USO %t: want at most %d with it", count, s.TxPackets, uso, few)
 			}
 			if drops := l.counters[0].Snapshot().Drops; len(drops) > 0 {
