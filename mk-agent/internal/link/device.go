@@ -12,6 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/tunqueue"
 	"mknet/shim/tun"
 	"mknet/spec/pump"
 )
@@ -68,6 +69,11 @@ func (d *Device) open(lanes int, log *slog.Logger) error {
 		return fmt.Errorf("look up: %w", err)
 	}
 	d.index = l.Attrs().Index
+	if made {
+		if err := tunqueue.Configure(d.handle, l); err != nil { // a small kernel may lack CONFIG_NET_SCHED
+			log.Debug("the device keeps the kernel's queues", "link", d.Name, "err", err)
+		}
+	}
 	log.Info("device opened", "link", d.Name, "made", made, "lanes", len(d.Queues), "offloads", d.Offloads.String())
 	return nil
 }

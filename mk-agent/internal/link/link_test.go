@@ -280,3 +280,17 @@ func TestResolvConfIsAMount(t *testing.T) {
 		t.Errorf("left beside it: %v, %v", names, err)
 	}
 }
+
+// A qdisc for each of the 256 possible queues would take 3 MiB of the child's memory.
+func TestNewDeviceHasNoQdiscs(t *testing.T) {
+	netlab.Clean(t)
+	ns := netlab.New(t)
+	d := device(t, ns, "mkn0")
+	configure(t, ns, d, testConfig())
+	expect(t, ns, "ip link show mkn0", "qdisc noqueue", "qlen 1000")
+
+	ns.Run(t, "tc", "qdisc", "replace", "dev", "mkn0", "root", "pfifo")
+	netlab.Must(t, d.Close())
+	device(t, ns, "mkn0")
+	expect(t, ns, "ip link show mkn0", "qdisc pfifo") // the next agent keeps the owner's choice
+}

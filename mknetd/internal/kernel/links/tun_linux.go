@@ -9,6 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/tunqueue"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/shim/tun"
 	"mknet/spec/endpoint"
@@ -59,13 +60,7 @@ func (o *Object) markTun(s nsHandle, multiQueue bool) error {
 	if !multiQueue {
 		return nil
 	}
-	// The kernel would make a qdisc for each of 256 possible queues, 3 MiB in all. They
-	// would stay empty, because the device drops packets if its own ring is full.
-	root := netlink.QdiscAttrs{LinkIndex: l.Attrs().Index, Parent: netlink.HANDLE_ROOT}
-	if err := s.route.QdiscReplace(&netlink.GenericQdisc{QdiscAttrs: root, QdiscType: "noqueue"}); err != nil {
-		return fmt.Errorf("set the qdisc noqueue: %w", err)
-	}
-	return nil
+	return tunqueue.Configure(s.route, l)
 }
 
 func checkTun(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
