@@ -23,6 +23,9 @@ type Link struct {
 	Rest   Rest
 	Ping   wakeup.Signal // the pump must find out whether the peer lives
 	Report wakeup.Signal // mknetd needs the counters
+
+	// Busy, if not nil, is called when the link begins to carry bulk traffic. Its result is called when that ends.
+	Busy func() (end func())
 }
 
 // NewLink returns a Link that pauses its pings while it is idle.

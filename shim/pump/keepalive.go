@@ -65,21 +65,40 @@ func (l *lane) awaitsPong() bool {
 // roundTrip measures the time from a ping to its answer.
 type roundTrip struct {
 	sync.Mutex
-	token   uint64
-	sent    time.Time
-	waiting bool
+	token    uint64
+	sent     time.Time
+	waiting  bool
+	answered chan struct{} // closed by the pong with that token
+}
+
+func (r *roundTrip) beginLocked() {
+	r.token = rand.Uint64()
+	r.sent = time.Now()
+	r.waiting = true
+	r.answered = make(chan struct{})
 }
 
 // ping sends a ping. Its round trip is measured unless another one is under way.
 func (l *lane) ping() {
 	r := &l.rtt
 	r.Lock()
+	defer r.Unlock() // a ping with an old token must not replace that of a fence
 	if !r.waiting {
-		r.token, r.sent, r.waiting = rand.Uint64(), time.Now(), true
+		r.beginLocked()
 	}
-	token := r.token
-	r.Unlock()
-	l.writer.sendPing(token)
+	l.writer.sendPing(r.token)
+}
+
+// fence sends a new ping. The channel is closed when the peer has answered it. The peer handles frames in their
+// order, so then its TUN has all packets that the lane has carried before. A later fence replaces this one.
+func (l *lane) fence() <-chan struct{} {
+	l.s.idle.Ping.Send() // keepalive must notice a peer that never answers
+	r := &l.rtt
+	r.Lock()
+	defer r.Unlock()
+	r.beginLocked()
+	l.writer.sendPing(r.token)
+	return r.answered
 }
 
 // pong ends the measurement. It ignores an answer without a ping.
@@ -91,6 +110,7 @@ func (l *lane) pong(token uint64) {
 		return
 	}
 	r.waiting = false
+	close(r.answered)
 	if int(l.index) == len(l.s.lanes)-1 { // the lane of small packets
 		l.s.cfg.Counters.rtt.Store(int64(max(time.Since(r.sent), 1)))
 	}

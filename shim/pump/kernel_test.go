@@ -40,6 +40,7 @@ type link struct {
 	runs           [2]chan error
 	stop           context.CancelCauseFunc
 	sealed         bool
+	connect        func(lane int) (primary, child net.Conn) // nil: a socket pair
 }
 
 type linkOption func(*linkSetup)
@@ -90,8 +91,15 @@ func (l *link) begin(t *testing.T) {
 	t.Helper()
 	var lanes [2][]Lane
 	for i := range l.queues[0] {
-		a, b := stream(t)
-		la, lb := Lane{Conn: a}, Lane{Conn: b}
+		var la, lb Lane
+		if l.connect != nil {
+			la.Conn, lb.Conn = l.connect(i)
+		} else {
+			la.Conn, lb.Conn = stream(t)
+		}
+		if la.Conn == nil { // the queue shares the lane before
+			break
+		}
 		if l.sealed {
 			up, down := byte(2*i), byte(2*i+1)
 			la.Send, la.Receive, lb.Send, lb.Receive = &Key{up}, &Key{down}, &Key{down}, &Key{up}

@@ -16,10 +16,13 @@ type lane struct {
 	conn   net.Conn
 	socket *socket // of conn
 	writer writer
-	fair   *fairSender // only on a message transport
 	credit credit
 	rtt    roundTrip
 	alive  atomic.Bool // the peer sent something since the last check
+
+	// A stream has one sender for each of its queues. A message transport has one for all.
+	senders []*streamSender
+	fair    *fairSender
 
 	// Only the receiver uses these.
 	granted *wire.Receiver // the peer's credit
@@ -34,17 +37,32 @@ func newLane(s *session, index uint8, l Lane) *lane {
 	return n
 }
 
+// startSenders starts the goroutines that write to the lane until the session ends.
+func (l *lane) startSenders(all *sync.WaitGroup) {
+	all.Go(l.writeControl)
+	for _, b := range l.senders {
+		all.Go(b.send)
+	}
+	if l.fair != nil {
+		for _, q := range l.fair.queues {
+			all.Go(func() { l.fair.watch(q) })
+		}
+	}
+}
+
 // credit is how much a lane may still send before the peer reports.
 type credit struct {
-	mu       sync.Mutex
-	account  *wire.Sender
-	reserved struct{ bytes, messages int }
-	maxBatch int           // bytes
-	arrived  wakeup.Signal // there may be more room
+	mu          sync.Mutex
+	account     *wire.Sender
+	reserved    struct{ bytes, messages int }
+	windowBytes int
+	maxBatch    int           // bytes
+	arrived     wakeup.Signal // there may be more room
 }
 
 func (c *credit) init(w wire.Window) {
 	c.account = wire.NewSender(w)
+	c.windowBytes = int(w.Bytes)
 	// A batch uses at most half a window. The peer can report one half while the other
 	// travels.
 	c.maxBatch = min(wire.BatchBytes, int(w.Bytes)/2)
@@ -73,6 +91,14 @@ func (c *credit) exhausted() bool {
 	defer c.mu.Unlock()
 	bytes, messages := c.account.Room()
 	return bytes == 0 || messages == 0
+}
+
+// unreported returns the bytes that were sent, but not reported as read.
+func (c *credit) unreported() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	room, _ := c.account.Room()
+	return c.windowBytes - room
 }
 
 // spend ends a reservation and counts the part that was used.

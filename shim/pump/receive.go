@@ -134,6 +134,7 @@ func (r *receiver) account() {
 	if r.packets > 0 {
 		r.s.cfg.Counters.rxPackets.Add(r.packets)
 		r.s.cfg.Counters.rxBytes.Add(r.bytes)
+		r.l.noteTraffic(int(r.bytes))
 		r.packets, r.bytes = 0, 0
 		r.s.idle.Report.Send()
 	}
@@ -244,7 +245,10 @@ func (r *receiver) handle(f wire.Frame) error {
 		if int(c.Lane) >= len(r.s.lanes) {
 			return &wire.CreditError{Problem: fmt.Sprintf("report for lane %d of %d", c.Lane, len(r.s.lanes))}
 		}
-		return r.s.lanes[c.Lane].credit.update(c)
+		if err := r.s.lanes[c.Lane].credit.update(c); err != nil {
+			return err
+		}
+		r.s.order.reported(c)
 	case wire.Ping:
 		r.l.writer.sendPong(wire.PingToken(f.Body))
 	case wire.Pong:

@@ -1,24 +1,8 @@
 package pump
 
-import (
-	"errors"
-	"io"
-	"os"
+import wire "mknet/spec/pump"
 
-	"golang.org/x/sys/unix"
-
-	"mknet/internal/rawio"
-	wire "mknet/spec/pump"
-)
-
-// yields is how often the sender lets other threads run and reads an empty queue again
-// before it writes a batch. This makes 64-byte UDP 19 % faster (measured).
-//
-// On a busy machine each yield costs a whole time slice. So only a burst of datagrams waits:
-// a lone packet is urgent, and TCP comes in large packets already.
-const yields = 2
-
-// sender carries packets from a queue to a lane. It collects them as frames in one buffer.
+// sender collects packets for a lane as frames in one buffer. streamSender and fairSender decide which and when.
 type sender struct {
 	s      *session
 	lane   *lane
@@ -55,46 +39,6 @@ func (b *sender) reset() {
 	b.packets = 0
 }
 
-// send carries packets from a queue to a lane until the session ends. Without credit it
-// waits, and the kernel drops packets when the queue is full.
-func (s *session) send(q device, l *lane) {
-	if l.fair != nil {
-		l.fair.watch(q)
-		return
-	}
-	b := newSender(s, l, q.VnetHeader())
-	raw, leave := l.reader(q.SyscallConn())
-	defer leave()
-	fill := b.fill
-	for {
-		b.reset()
-		err := raw.Read(fill)
-		switch {
-		case errors.Is(err, os.ErrDeadlineExceeded):
-			return // the session ends
-		case err != nil:
-			s.fail(&QueueError{q.Name(), err})
-			return
-		case b.err != nil:
-			s.fail(&QueueError{q.Name(), b.err})
-			return
-		case b.noCredit:
-			s.cfg.Counters.creditWaits.Add(1)
-			select {
-			case <-l.credit.arrived:
-				continue
-			case <-s.done:
-				return
-			}
-		}
-		if err := l.writer.flush(b.buf[:b.end]); err != nil {
-			l.lost(err)
-			return
-		}
-		b.count()
-	}
-}
-
 // count adds the batch to the session's counters.
 func (b *sender) count() {
 	c := b.s.cfg.Counters
@@ -102,18 +46,7 @@ func (b *sender) count() {
 	c.txPackets.Add(uint64(b.frames))
 	c.txBytes.Add(uint64(b.ipBytes))
 	b.s.idle.Report.Send()
-}
-
-// fill reads the queue until it is empty or the batch is full. It returns false if it must
-// wait for a packet.
-func (b *sender) fill(fd uintptr) bool {
-	room, messages := b.lane.credit.reserve(wire.MaxFrameBytes)
-	if b.noCredit = room == 0; b.noCredit {
-		return true
-	}
-	more := b.read(int(fd), room, messages)
-	b.spend(room, messages)
-	return more
+	b.lane.noteTraffic(b.ipBytes)
 }
 
 // spend pays for the batch, and gives the rest of a reservation back.
@@ -123,44 +56,6 @@ func (b *sender) spend(room, messages int) {
 	if len(b.s.queues) > len(b.s.lanes) { // another queue may have waited for the credit reserved here
 		credit.arrived.Send()
 	}
-}
-
-func (b *sender) read(fd, room, messages int) bool {
-	tries := 0
-	for b.frames < messages {
-		used := b.end - wire.HeaderBytes
-		if used >= b.lane.credit.maxBatch || used+wire.MaxFrameBytes > room {
-			break
-		}
-		at := b.end + wire.HeaderBytes
-		n, err := rawio.Read(fd, b.buf[at:b.end+wire.MaxFrameBytes])
-		switch {
-		case err == nil && n > b.header:
-			b.add(at, n)
-		case err == nil: // a TUN never does that; do not loop forever
-			b.err = io.ErrUnexpectedEOF
-			return true
-		case errors.Is(err, unix.EAGAIN):
-			burst := b.packets > 1 && b.endsWithDatagram()
-			if !burst || tries == yields {
-				return b.frames > 0
-			}
-			tries++
-			// A raw call, because only this thread shall yield, not the goroutine.
-			_, _, _ = unix.RawSyscall(unix.SYS_SCHED_YIELD, 0, 0, 0)
-		case errors.Is(err, unix.EINTR):
-		default:
-			b.err = err
-			return true
-		}
-	}
-	return true
-}
-
-// endsWithDatagram reports whether more datagrams could join the last frame.
-func (b *sender) endsWithDatagram() bool {
-	last, ok := parseSegments(b.buf[b.lastAt:b.end])
-	return ok && last.protocol == unix.IPPROTO_UDP && b.offloads&wire.OffloadUSO4 != 0
 }
 
 // add adds the n bytes at buf[at] to the batch. There is room for a header before them.

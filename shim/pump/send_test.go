@@ -56,7 +56,7 @@ func queued(t *testing.T, cfg Config, frameBytes ...int) (*session, *fakeTun) {
 	return newSession(cfg, []device{q}, []Lane{{Conn: discard{}}}), q
 }
 
-func fillOnce(t *testing.T, b *sender, q device) (ready bool) {
+func fillOnce(t *testing.T, b *streamSender, q device) (ready bool) {
 	netlab.Must(t, q.SyscallConn().Control(func(fd uintptr) { ready = b.fill(fd) }))
 	return ready
 }
@@ -94,9 +94,10 @@ func TestEndOfABatch(t *testing.T) {
 				s, q := queued(t, cfg, tt.frames...)
 				l := s.lanes[0]
 				l.credit.account.Spend(tt.window-tt.room, 0)
-				b := newSender(s, l, true)
+				var b *sender
 				if messageBytes == 0 {
-					equal(t, "ready", fillOnce(t, b, q), tt.frames != nil)
+					b = l.senders[0].sender
+					equal(t, "ready", fillOnce(t, l.senders[0], q), tt.frames != nil)
 				} else {
 					b = l.fair.sender
 					equal(t, "ready", l.fair.nextBatch(), want > 0)
@@ -134,7 +135,7 @@ func TestReadsOfAQueue(t *testing.T) {
 		const noPacket = wire.HeaderBytes + wire.VnetHeaderBytes
 		s, q := queued(t, ringConfig(), noPacket, noPacket)
 		for want, from := range map[error]device{io.ErrUnexpectedEOF: q, unix.EBADF: nullReceiver(t, nil).q} {
-			b := newSender(s, s.lanes[0], true)
+			b := newStreamSender(s.lanes[0], q)
 			fillOnce(t, b, from)
 			equal(t, "stream", b.err, want)
 			netlab.Must(t, from.SyscallConn().Control(s.lanes[0].fair.load))

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"sync"
 	"syscall"
 	"time"
 
 	"mknet/internal/idle"
+	"mknet/internal/wakeup"
 	wire "mknet/spec/pump"
 )
 
@@ -31,6 +33,8 @@ type session struct {
 	queues []device
 	lanes  []*lane
 	idle   idle.Link
+	order  *order // nil if the kernel does not steer flows between the queues
+	load   load
 	// deliverJob takes the body of a job frame. It is nil if the session has no job.
 	deliverJob func(body []byte) error
 
@@ -44,11 +48,16 @@ func newSession(cfg Config, queues []device, lanes []Lane) *session {
 	for i, l := range lanes {
 		s.lanes = append(s.lanes, newLane(s, uint8(i), l))
 	}
-	if cfg.MaxMessageBytes > 0 {
-		for i, q := range queues {
-			s.lanes[min(i, len(lanes)-1)].addFairQueue(q)
+	for i, q := range queues {
+		l := s.lanes[min(i, len(lanes)-1)]
+		if cfg.MaxMessageBytes > 0 {
+			l.addFairQueue(q)
+		} else {
+			l.senders = append(l.senders, newStreamSender(l, q))
 		}
 	}
+	s.order = newOrder(s)
+	s.load.rose = wakeup.NewSignal()
 	return s
 }
 
@@ -85,14 +94,12 @@ func (s *session) run(ctx context.Context) error {
 
 	var senders, receivers sync.WaitGroup
 	stopJob := s.startJob(ctx, &senders)
-	for i, q := range s.queues {
-		senders.Go(func() { s.send(q, s.lanes[min(i, len(s.lanes)-1)]) })
-	}
 	for i, l := range s.lanes {
-		senders.Go(l.writeControl)
+		l.startSenders(&senders)
 		receivers.Go(func() { s.receive(l, s.queues[min(i, len(s.queues)-1)]) })
 	}
 	senders.Go(s.keepalive)
+	senders.Go(s.watchLoad)
 
 	<-s.done
 	stopJob()
@@ -105,6 +112,7 @@ func (s *session) run(ctx context.Context) error {
 	}
 	err := s.closeLanes()
 	receivers.Wait()
+	s.order.reported(wire.Credit{Lane: wire.LaneBulk, Frames: math.MaxUint64}) // the rest is lost
 	for _, q := range s.queues {
 		if e := q.SetDeadline(time.Time{}); e != nil && !errors.As(s.cause, new(*QueueError)) {
 			err = errors.Join(err, &QueueError{q.Name(), e})

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	busyPeriod = 100 * time.Millisecond
-	busyBytes  = 8 << 20 // in a period; less leaves the threads idle most of the time
+	// longestWait is how soon a reader on a thread of its own notices the end of the session, or of its load.
+	longestWait = 100 * time.Millisecond
 
 	// From Linux 6.12, a waking thread preempts one with a longer slice. Its share of the CPU stays.
 	shortSlice = 100 * time.Microsecond
@@ -33,11 +33,9 @@ func ReserveThreads() {
 // Only one goroutine may read, and it must call leave at its end.
 type urgentReader struct {
 	syscall.RawConn
-	counters *Counters
-
-	looked time.Time
-	bytes  uint64 // of the session at that time
-	busy   bool
+	load  *load
+	phase uint32 // of load, when the reader has last looked
+	busy  bool   // the reader has a thread of its own
 
 	try, step func(fd uintptr) bool // fields, so that no packet allocates
 	done      bool
@@ -48,7 +46,7 @@ func (l *lane) reader(raw syscall.RawConn) (_ syscall.RawConn, leave func()) {
 	if l.index == 0 || raw == nil || !threadsReserved.Load() {
 		return raw, func() {}
 	}
-	u := &urgentReader{RawConn: raw, counters: l.s.cfg.Counters}
+	u := &urgentReader{RawConn: raw, load: &l.s.load}
 	u.step = u.tryOrWait
 	return u, func() { u.setBusy(false) }
 }
@@ -65,13 +63,13 @@ func (u *urgentReader) tryOrWait(fd uintptr) bool {
 	if u.done = u.try(fd); u.done {
 		return true
 	}
-	if passed := time.Since(u.looked); passed >= busyPeriod {
-		bytes := u.counters.rxBytes.Load() + u.counters.txBytes.Load()
-		u.setBusy((bytes-u.bytes)/uint64(passed/busyPeriod) >= busyBytes)
-		u.looked, u.bytes = time.Now(), bytes
+	if phase := u.load.phase.Load(); phase != u.phase {
+		u.phase = phase
+		u.setBusy(false) // also from one busy phase to the next, because the agent changes its threads' policy then
+		u.setBusy(isBusy(phase))
 	}
 	if u.busy { // after an error, the next try tells more
-		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, int(busyPeriod.Milliseconds()))
+		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, int(longestWait.Milliseconds()))
 	}
 	return u.busy
 }
@@ -88,10 +86,14 @@ func (u *urgentReader) setBusy(busy bool) {
 	u.busy = busy
 }
 
-// setSlice keeps the thread's policy and nice value. 0 is the kernel's default. A failure only costs latency.
+// setSlice lets the thread preempt others when it wakes. It keeps the nice value, and leaves a thread with a
+// real-time or idle policy alone. 0 is the kernel's default. A failure only costs latency.
 func setSlice(slice time.Duration) {
-	if attr, err := unix.SchedGetAttr(0, 0); err == nil && attr.Policy == unix.SCHED_NORMAL {
-		attr.Runtime = uint64(slice)
-		_ = unix.SchedSetAttr(0, attr, 0)
+	attr, err := unix.SchedGetAttr(0, 0)
+	if err != nil || attr.Policy != unix.SCHED_NORMAL && attr.Policy != unix.SCHED_BATCH {
+		return
 	}
+	attr.Policy = unix.SCHED_NORMAL
+	attr.Runtime = uint64(slice)
+	_ = unix.SchedSetAttr(0, attr, 0)
 }

@@ -22,18 +22,16 @@ func urgentQueue(t *testing.T) (*urgentReader, *fakeTun, *os.File) {
 	raw, leave := (&lane{index: 1, s: &session{cfg: config()}}).reader(q.raw)
 	t.Cleanup(leave)
 	netlab.Must(t, q.SetDeadline(time.Now().Add(limit)))
-	u := raw.(*urgentReader)
-	u.looked = time.Now().Add(-busyPeriod)
-	return u, q, kernel
+	return raw.(*urgentReader), q, kernel
 }
 
 func TestBusyReaderWakes(t *testing.T) {
 	for _, event := range []string{"packet", "deadline", "close"} {
 		t.Run(event, func(t *testing.T) {
 			u, q, kernel := urgentQueue(t)
+			u.load.phase.Add(1)
 			tries := 0
 			err := u.Read(func(fd uintptr) bool {
-				u.counters.rxBytes.Add(1 << 40)
 				n, _ := rawio.Read(int(fd), make([]byte, 100))
 				if tries++; tries == 2 { // only a busy reader tries again without an event
 					switch event {
@@ -62,6 +60,7 @@ func TestIdleReaderGivesItsThreadBack(t *testing.T) {
 	u, _, kernel := urgentQueue(t)
 	u.setBusy(true)
 	u.setBusy(true)
+	u.load.phase.Add(2)
 	busy, err := unix.SchedGetAttr(0, 0)
 	netlab.Must(t, err)
 	if before.Runtime != 0 { // Linux reports the slice from 6.12 on
@@ -76,30 +75,23 @@ func TestIdleReaderGivesItsThreadBack(t *testing.T) {
 	}
 }
 
-func TestSessionIsBusyFrom80MiBASecond(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		q, kernel := newTun(t, false)
-		put(t, kernel, false, packet(64, 2, 0)) // so a busy reader does not wait
-		u := &urgentReader{counters: new(Counters), looked: time.Now(), try: func(uintptr) bool { return false }}
-		defer u.setBusy(false)
-		for _, step := range []struct {
-			after  time.Duration
-			rx, tx uint64
-			want   bool
-		}{
-			{time.Second, 40 << 20, 40<<20 - 1, false},
-			{time.Second, 40 << 20, 40 << 20, true},
-			{100*time.Millisecond - 1, 0, 0, true},
-			{1, 0, 0, false},
-			{100 * time.Millisecond, 0, 8 << 20, true},
-			{time.Minute, 80 << 20, 0, false},
-		} {
-			time.Sleep(step.after)
-			u.counters.rxBytes.Add(step.rx)
-			u.counters.txBytes.Add(step.tx)
-			equal(t, fmt.Sprintf("%+v", step), u.tryOrWait(q.Fd()), step.want)
-		}
-	})
+// mk-agent gives all its threads SCHED_BATCH at the start of each busy phase.
+func TestBusyReaderPreemptsInEachPhase(t *testing.T) {
+	runtime.LockOSThread() // the thread ends with the test
+	u, q, kernel := urgentQueue(t)
+	put(t, kernel, false, packet(64, 2, 0)) // so a busy reader does not wait
+	u.try = func(uintptr) bool { return false }
+	for _, phase := range []uint32{1, 3} {
+		before, err := unix.SchedGetAttr(0, 0)
+		netlab.Must(t, err)
+		before.Policy = unix.SCHED_BATCH
+		netlab.Must(t, unix.SchedSetAttr(0, before, 0))
+		u.load.phase.Store(phase)
+		equal(t, "busy", u.tryOrWait(q.Fd()), true)
+		after, err := unix.SchedGetAttr(0, 0)
+		netlab.Must(t, err)
+		equal(t, fmt.Sprint("policy in phase ", phase), after.Policy, unix.SCHED_NORMAL)
+	}
 }
 
 func TestOnlyTheLatencyLaneGetsTwoThreads(t *testing.T) {

@@ -209,6 +209,9 @@ func (l *lane) writeControl() {
 			w.mu.Unlock()
 			l.lost(err)
 		case <-l.s.done:
+			for _, b := range l.senders {
+				b.awaitBatch()
+			}
 			if reason, text, polite := farewell(l.s.cause); polite {
 				// On a busy host, the deadline from wake may have passed already.
 				_ = l.conn.SetWriteDeadline(time.Now().Add(min(CloseGrace, l.s.cfg.DeadAfter)))

@@ -9,11 +9,13 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"mknet/shim/internal/steering"
 	"mknet/spec/fdpass"
 	"mknet/spec/pump"
 )
@@ -31,6 +33,8 @@ type Queue struct {
 	raw  syscall.RawConn
 	name string
 	vnet bool
+	// flows is set in the first queue of a steered device.
+	flows atomic.Pointer[steering.Table]
 }
 
 // Create makes a persistent TUN with several queues and virtio-net headers in the calling
@@ -208,7 +212,12 @@ func (q *Queue) VnetHeader() bool { return q.vnet }
 
 // SyscallConn gives access to the non-blocking descriptor. Do not make a file of it and
 // call Fd: that makes the descriptor blocking for all processes that share it.
-func (q *Queue) SyscallConn() syscall.RawConn { return q.raw }
+func (q *Queue) SyscallConn() syscall.RawConn {
+	if table := q.flows.Load(); table != nil {
+		return steering.Conn{RawConn: q.raw, Table: table}
+	}
+	return q.raw
+}
 
 // SetDeadline wakes readers and writers that wait on the queue, like [os.File.SetDeadline].
 // The zero time lets them wait again.

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -261,7 +262,6 @@ func steers(t *testing.T, f netlab.Family) {
 	ns.Run(t, "ip", "addr", "add", f.Pick("10.9.0.1/30", "fd00:9::1/64"), "dev", "eth0", "nodad")
 	ns.Run(t, "ip", "link", "set", "eth0", "mtu", "1400", "up")
 
-	// Keep the order: a flow becomes bulk with its second datagram here.
 	for i, tt := range []struct {
 		name  string
 		bytes int
@@ -269,7 +269,7 @@ func steers(t *testing.T, f netlab.Family) {
 		queue int
 	}{
 		{"small datagram", 64, netlab.At(peer, 53), pump.LaneLatency},
-		{"large datagram", 1200, netlab.At(peer, 443), pump.LaneBulk},
+		{"large datagram", 1200, netlab.At(peer, 443), pump.LaneLatency},
 		{"fragmented datagram", 8192, netlab.At(peer, 9), pump.LaneBulk},
 		{"another small flow", 64, netlab.At(peer, 443), pump.LaneLatency}, // with another source port
 	} {
@@ -279,14 +279,14 @@ func steers(t *testing.T, f netlab.Family) {
 		}
 	}
 
-	// One flow sends a small, a large and a small datagram.
+	// One flow sends more than 32 KiB, and then a small datagram. No pump tells the kernel that they have arrived.
 	if err := within(t, ns, func() error {
 		c, err := net.Dial("udp", netlab.At(peer, 4433))
 		if err != nil {
 			return err
 		}
 		defer c.Close()
-		for i, n := range []int{50, 1000, 50} {
+		for i, n := range append(slices.Repeat([]int{1000}, 32), 50) {
 			if _, err := c.Write(bytes.Repeat([]byte{byte(20 + i)}, n)); err != nil {
 				return err
 			}
@@ -295,11 +295,11 @@ func steers(t *testing.T, f netlab.Family) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	receive(t, q[pump.LaneLatency], peer, 20)
-	receive(t, q[pump.LaneBulk], peer, 21)
-	receive(t, q[pump.LaneBulk], peer, 22)
+	receive(t, q[pump.LaneLatency], peer, 20+30)
+	receive(t, q[pump.LaneBulk], peer, 20+31)
+	receive(t, q[pump.LaneBulk], peer, 20+32)
 
-	// A TCP SYN is bulk.
+	// A new TCP connection is not bulk.
 	if err := within(t, ns, func() error { // a Dial sends no SYN if its time has passed before
 		domain, to := unix.AF_INET, unix.Sockaddr(&unix.SockaddrInet4{Addr: [4]byte{10, 9, 0, 2}, Port: 80})
 		if f == netlab.IPv6 {
@@ -314,12 +314,12 @@ func steers(t *testing.T, f netlab.Family) {
 	}); !errors.Is(err, unix.EINPROGRESS) {
 		t.Fatalf("connect: %v", err)
 	}
-	if err := q[0].SetDeadline(time.Now().Add(20 * time.Second)); err != nil {
+	if err := q[pump.LaneLatency].SetDeadline(time.Now().Add(20 * time.Second)); err != nil {
 		t.Fatal(err)
 	}
 	for {
 		b := make([]byte, 2000)
-		n, err := q[0].Read(b)
+		n, err := q[pump.LaneLatency].Read(b)
 		if err != nil {
 			t.Fatalf("wait for the SYN: %v", err)
 		}

@@ -58,7 +58,7 @@ func (n *Node) BootAlone(t testing.TB, ep endpoint.Endpoint, generation string) 
 }
 
 // passMarkers pings the gateway, which no policy forbids, on both lanes of the pump. Fragments
-// take the lane of TCP.
+// take the bulk lane.
 func (c *Child) passMarkers() (err error) {
 	process.Until(Patience, func() bool {
 		err = nil

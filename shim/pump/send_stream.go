@@ -1,0 +1,156 @@
+package pump
+
+import (
+	"errors"
+	"io"
+	"os"
+	"sync"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/internal/rawio"
+	wire "mknet/spec/pump"
+)
+
+// yields is how often the sender lets other threads run and reads an empty queue again
+// before it writes a batch. This makes 64-byte UDP 19 % faster (measured).
+//
+// On a busy machine each yield costs a whole time slice. So only a burst of datagrams waits:
+// a lone packet is urgent, and TCP would slow down with its acknowledgements.
+const yields = 2
+
+// mostDrained ends a drain during a flood. A TUN's queue holds fewer packets.
+const mostDrained = 4096
+
+// streamSender carries the packets of one queue to a stream, in their order. Without credit it waits, and the
+// kernel drops packets when the queue is full.
+type streamSender struct {
+	*sender
+	queue device
+
+	mu      sync.Mutex // held from the first read of a batch until it is written
+	emptied bool       // the last batch has left no packet in the queue
+}
+
+func newStreamSender(l *lane, q device) *streamSender {
+	return &streamSender{sender: newSender(l.s, l, q.VnetHeader()), queue: q}
+}
+
+// send sends until the session ends.
+func (b *streamSender) send() {
+	raw, leave := b.lane.reader(b.queue.SyscallConn())
+	defer leave()
+	step := func(fd uintptr) bool {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		return b.sendBatchLocked(fd)
+	}
+	for !b.s.ended() {
+		if err := raw.Read(step); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
+			b.s.fail(&QueueError{b.queue.Name(), err})
+		}
+	}
+}
+
+// drain returns when the packets that are in the queue now are written, or the session has ended. It may run
+// beside send.
+func (b *streamSender) drain() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	err := b.queue.SyscallConn().Control(func(fd uintptr) {
+		for packets := 0; packets < mostDrained && !b.s.ended(); packets += b.packets {
+			b.sendBatchLocked(fd)
+			if b.emptied {
+				return
+			}
+		}
+	})
+	if err != nil {
+		b.s.fail(&QueueError{b.queue.Name(), err})
+	}
+}
+
+// awaitBatch returns when the sender has no batch in its hands.
+func (b *streamSender) awaitBatch() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+}
+
+// sendBatchLocked sends one batch, or waits for credit. It returns false if it must wait for a packet.
+func (b *streamSender) sendBatchLocked(fd uintptr) bool {
+	switch {
+	case !b.fill(fd):
+		return false
+	case b.err != nil:
+		b.s.fail(&QueueError{b.queue.Name(), b.err})
+	case b.noCredit:
+		b.s.cfg.Counters.creditWaits.Add(1)
+		select {
+		case <-b.lane.credit.arrived:
+		case <-b.s.done:
+		}
+	default:
+		b.s.order.beforeBatch(b)
+		if err := b.lane.writer.flush(b.buf[:b.end]); err != nil {
+			b.lane.lost(err)
+			break
+		}
+		b.count()
+	}
+	return true
+}
+
+// fill begins a batch, and reads the queue until it is empty or the batch is full. It returns false if it must
+// wait for a packet.
+func (b *streamSender) fill(fd uintptr) bool {
+	b.reset()
+	b.emptied = false
+	room, messages := b.lane.credit.reserve(wire.MaxFrameBytes)
+	b.noCredit = room == 0
+	if b.noCredit {
+		return true
+	}
+	more := b.read(int(fd), room, messages)
+	b.spend(room, messages)
+	return more
+}
+
+func (b *streamSender) read(fd, room, messages int) bool {
+	tries := 0
+	for b.frames < messages {
+		used := b.end - wire.HeaderBytes
+		if used >= b.lane.credit.maxBatch || used+wire.MaxFrameBytes > room {
+			break
+		}
+		at := b.end + wire.HeaderBytes
+		n, err := rawio.Read(fd, b.buf[at:b.end+wire.MaxFrameBytes])
+		switch {
+		case err == nil && n > b.header:
+			b.s.order.note(b, b.buf[at+b.header:at+n])
+			b.add(at, n)
+		case err == nil: // a TUN never does that; do not loop forever
+			b.err = io.ErrUnexpectedEOF
+			return true
+		case errors.Is(err, unix.EAGAIN):
+			burst := b.packets > 1 && b.endsWithDatagram()
+			if !burst || tries == yields {
+				b.emptied = true
+				return b.frames > 0
+			}
+			tries++
+			// A raw call, because only this thread shall yield, not the goroutine.
+			_, _, _ = unix.RawSyscall(unix.SYS_SCHED_YIELD, 0, 0, 0)
+		case errors.Is(err, unix.EINTR):
+		default:
+			b.err = err
+			return true
+		}
+	}
+	return true
+}
+
+// endsWithDatagram reports whether more datagrams could join the last frame.
+func (b *streamSender) endsWithDatagram() bool {
+	last, ok := parseSegments(b.buf[b.lastAt:b.end])
+	return ok && last.protocol == unix.IPPROTO_UDP && b.offloads&wire.OffloadUSO4 != 0
+}
