@@ -16,6 +16,7 @@ import (
 
 	"mknet/internal/idle"
 	"mknet/mk-agent/internal/link"
+	"mknet/mk-agent/internal/priority"
 	data "mknet/shim/pump"
 	"mknet/shim/session"
 	"mknet/shim/transport"
@@ -183,8 +184,9 @@ func (a *Agent) Run(ctx context.Context, s *session.Session) error {
 	}
 	var repairs sync.WaitGroup
 	repairs.Go(func() { cancel(a.keepLink(ctx, at, dev, cfg)) })
-	resting := idle.With(ctx, idle.NewLink(idle.AgentRest))
-	err := s.Carry(resting, dev.Queues, transport.MessageBytes(a.multikernel), at.counters)
+	activity := idle.NewLink(idle.AgentRest)
+	activity.Busy = priority.Raise
+	err := s.Carry(idle.With(ctx, activity), dev.Queues, transport.MessageBytes(a.multikernel), at.counters)
 	cancel(nil)
 	repairs.Wait()
 	a.end(at, err)

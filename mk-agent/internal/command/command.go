@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/workload"
+	"mknet/mk-agent/internal/priority"
 )
 
 // Exit statuses as a shell gives them.
@@ -94,7 +95,7 @@ func (s *Supervisor) Start(p Process) (err error) {
 		ours := unix.Umask(int(*p.Umask))
 		defer unix.Umask(ours)
 	}
-	s.pid, err = workload.Start(p.Args, attr)
+	priority.Usual(func() { s.pid, err = workload.Start(p.Args, attr) })
 	failed, _ := errors.AsType[*exec.Error](err)
 	switch {
 	case err == nil:
