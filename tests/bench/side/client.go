@@ -39,6 +39,9 @@ type Load struct {
 	UDP      bool
 	Requests Requests
 	Timeout  time.Duration // of a request or a connect
+
+	// AwaitClose lets the server close each new connection first, so that the client's port is free again at once.
+	AwaitClose bool
 }
 
 // Outcome is the result of a window.
@@ -162,7 +165,7 @@ func (c *Client) connectForRequests() error {
 		if err := keepBusy(s, port == uploadEchoService, port == downloadEchoService); err != nil {
 			return err
 		}
-		if err := request(s); err != nil {
+		if err := request(s, make([]byte, requestBytes)); err != nil {
 			return err
 		}
 	}
@@ -211,12 +214,13 @@ func (c *Client) startFlows() error {
 }
 
 func (c *Client) timeRequests(s socket, window time.Duration) (times []float64, err error) {
-	for end := time.Now().Add(window); time.Now().Before(end); {
+	message := make([]byte, requestBytes) // without garbage collection, each new one would cost page faults
+	for end := time.Now().Add(window); len(times) == 0 || time.Now().Before(end); {
 		begin := time.Now()
 		if c.load.Requests == NewConnections {
-			err = c.connectAndRequest()
+			err = c.connectAndRequest(message)
 		} else {
-			err = request(s)
+			err = request(s, message)
 		}
 		if err != nil {
 			return times, err
@@ -229,16 +233,19 @@ func (c *Client) timeRequests(s socket, window time.Duration) (times []float64, 
 	return times, nil
 }
 
-func (c *Client) connectAndRequest() error {
+func (c *Client) connectAndRequest(message []byte) error {
 	s, err := c.connect(oneEchoService)
 	if err != nil {
 		return err
 	}
-	return errors.Join(request(s), s.Close())
+	err = request(s, message)
+	if err == nil && c.load.AwaitClose {
+		_, err = io.Copy(io.Discard, s)
+	}
+	return errors.Join(err, s.Close())
 }
 
-func request(s socket) error {
-	message := make([]byte, requestBytes)
+func request(s socket, message []byte) error {
 	if _, err := s.Write(message); err != nil {
 		return err
 	}

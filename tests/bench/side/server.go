@@ -45,6 +45,10 @@ func Serve(address netip.Addr) (*Server, error) {
 		if err != nil {
 			return nil, err
 		}
+		// The connections of an earlier server may still be in TIME_WAIT.
+		if err := unix.SetsockoptInt(int(s), unix.SOL_SOCKET, unix.SO_REUSEADDR, 1); err != nil {
+			return nil, err
+		}
 		if err := unix.Bind(int(s), port.at(address)); err != nil {
 			return nil, err
 		}
@@ -76,6 +80,7 @@ func (v *Server) Reset() {
 
 func (v *Server) accept(listener socket, port service) {
 	defer listener.Close()
+	message := make([]byte, requestBytes)
 	for {
 		fd, _, err := unix.Accept4(int(listener), unix.SOCK_CLOEXEC)
 		if errors.Is(err, unix.EINTR) || errors.Is(err, unix.ECONNABORTED) {
@@ -86,7 +91,7 @@ func (v *Server) accept(listener socket, port service) {
 		}
 		s := socket(fd)
 		if port == oneEchoService { // without a second thread to wake
-			_ = errors.Join(s.setTimeout(time.Second), echoer(s, port)(), s.Close()) // the client reports a failure
+			_ = errors.Join(s.setTimeout(time.Second), answer(s, message), s.Close()) // the client reports a failure
 			continue
 		}
 		v.mu.Lock()
@@ -112,15 +117,18 @@ func afterFirstByte(s socket, step func() error) func() error {
 
 // echoer returns the step of a flow that answers requests.
 func echoer(s socket, port service) func() error {
-	request := make([]byte, requestBytes)
-	step := func() error {
-		if _, err := io.ReadFull(s, request); err != nil {
-			return err
-		}
-		_, err := s.Write(request)
+	message := make([]byte, requestBytes)
+	step := func() error { return answer(s, message) }
+	return withPrelude(step, func() error { return keepBusy(s, port == downloadEchoService, port == uploadEchoService) })
+}
+
+// answer returns one request. message is its buffer.
+func answer(s socket, message []byte) error {
+	if _, err := io.ReadFull(s, message); err != nil {
 		return err
 	}
-	return withPrelude(step, func() error { return keepBusy(s, port == downloadEchoService, port == uploadEchoService) })
+	_, err := s.Write(message)
+	return err
 }
 
 // keepBusy sends or receives busyBytes, or does nothing.

@@ -46,6 +46,7 @@ type options struct {
 	window time.Duration // of sending
 	flows  int           // in parallel; for datagrams one after the other
 	role   string        // of a TCP connection's end
+	server string        // the network namespace of cost's server
 
 	tun, mode, socket string // of a pump; socket is a URL
 	listen            bool
@@ -70,6 +71,7 @@ func Main(args []string) int {
 	fs.DurationVar(&o.window, "for", time.Second, "")
 	fs.IntVar(&o.flows, "flows", 1, "")
 	fs.StringVar(&o.role, "as", "", "")
+	fs.StringVar(&o.server, "server", "", "")
 	fs.StringVar(&o.tun, "tun", "", "")
 	fs.StringVar(&o.mode, "mode", "", "")
 	fs.StringVar(&o.socket, "socket", "", "")
@@ -77,7 +79,7 @@ func Main(args []string) int {
 	_ = fs.Parse(args[1:])
 	run := map[string]func(options) (Result, error){
 		"pump": carry, "tcp": tcp, "receive": receive, "send": send, "flows": flows, "vmm": vmm, "plain": plain,
-		"relay": relay, "client": client,
+		"relay": relay, "client": client, "cost": cost,
 	}[args[0]]
 	r, err := run(o)
 	if err == nil {
@@ -92,6 +94,19 @@ func Main(args []string) int {
 
 // ready tells Pair that the server is ready.
 func ready() { fmt.Println() }
+
+// Run runs a process that needs no partner.
+func Run(cmd *exec.Cmd) (r Result, err error) {
+	var errs strings.Builder
+	cmd.Stderr = &errs
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	out, err := cmd.Output()
+	if err != nil {
+		return r, fmt.Errorf("%w: %s", err, errs.String())
+	}
+	err = json.Unmarshal(out, &r)
+	return r, err
+}
 
 // Pair runs a server and, once it is ready, a client.
 func Pair(server, client *exec.Cmd) (Result, error) {
