@@ -15,13 +15,15 @@ import (
 	"mknet/tests/lab/netlab"
 )
 
-// nodeMeasures are the measures of `make bench-node`.
+// nodeMeasures are the measures of `make bench-node`, and those of a pod's way out.
 var nodeMeasures = map[string]func(*node, time.Duration, report.Sample) error{
 	"parallel-calls": (*node).parallelCalls, "single-calls": (*node).singleCalls, "requests": (*node).requests, "streams": (*node).streams,
 	"doctor": (*node).doctor, "top": (*node).top, "idle-cpu": (*node).idleCPU, "idle-memory": (*node).memory,
 	"busy-calls": (*node).busyCalls, "first-calls": (*node).firstCalls, "kernel-memory": (*node).kernelMemory,
 	"mknetd-run": runsTrue(), "mknetd-run-strict": runsTrue("--strict"), "start-cpu": (*node).startCPU,
 	"pasta": startsTrue("pasta", "--config-net", "--quiet", "--runas", "0"), "unshare": startsTrue("unshare", "--net"),
+	requestCPU: costOut(requestCPU), connectionCPU: costOut(connectionCPU),
+	uploadCPU: costOut(uploadCPU), downloadCPU: costOut(downloadCPU),
 }
 
 // useNode gives mknetd a policy and its CNI list, and the host a connection. Without a conntrack

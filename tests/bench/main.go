@@ -10,7 +10,8 @@
 // vm counts the work of one QEMU guest with a TAP, with passt, and as a child.
 // children measures the memory and idle CPU of connected children. pods measures the traffic between two ordinary
 // pods of a node, beside plain kernel routing and the reference plugins, with few and with
-// many other pods. policy measures the same traffic with 16 to 1,024 rules for each
+// many other pods. It also measures a pod's way out through NAT; -only way-out runs that alone.
+// policy measures the traffic between two pods with 16 to 1,024 rules for each
 // direction, beside iptables and nft. node measures ADD and DEL of pods and children,
 // beside ptp with ipMasq, TCP through a TAP, and full nodes; README.md has its parts.
 // job measures `mknetd run --child` beside the same QEMU and virtme-ng, and the streams of a job.
@@ -92,7 +93,7 @@ func main() {
 		"vsock":    benchVsock,
 		"vm":       benchVM,
 		"children": benchChildren,
-		"pods":     podTraffic.run,
+		"pods":     benchPods,
 		"policy":   benchPolicy,
 		"node":     benchNode,
 		"job":      benchJob,

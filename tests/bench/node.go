@@ -61,6 +61,8 @@ var podKinds = []kind{
 	{name: kernel},
 	{name: mknet, list: podList},
 	{name: older, list: podList},
+	{name: listed, list: confinedPodList},
+	{name: olderListed, list: confinedPodList},
 	{name: kernel6, dual: true},
 	{name: mknet6, list: podList, dual: true},
 	{name: ptp6, dual: true, list: []map[string]any{{"type": "ptp", "ipMasq": true, "ipam": map[string]any{

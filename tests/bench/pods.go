@@ -42,6 +42,18 @@ var podTraffic = podBenchmark{
 	steady: []string{"rr-cpu", "udp-cpu"},
 }
 
+// benchPods measures the traffic between two pods, and a pod's way out.
+func benchPods(o options) (figures report.Figures, err error) {
+	if slices.ContainsFunc(podTraffic.kinds, o.wants) {
+		figures, err = podTraffic.run(o)
+	}
+	if err != nil || !o.wants(wayOut) {
+		return figures, err
+	}
+	more, err := benchWayOut(o)
+	return append(figures, more...), err
+}
+
 var podCalls = podBenchmark{
 	kinds: []string{mknet, tap, child, ptp, mknet6, older}, measures: []string{"single-calls"}, base: ptp,
 	columns: []report.Column{
@@ -113,27 +125,45 @@ func (b podBenchmark) run(o options) (figures report.Figures, err error) {
 // measureNodes starts a node of each kind, with two measured pods and the others, and
 // measures the nodes in turn.
 func (o options) measureNodes(kinds []string, others int, measures ...string) (report.Rounds, error) {
-	nodes := map[string]*netlab.Worker{}
-	defer func() {
-		for _, n := range nodes {
-			_ = n.Close()
-		}
-	}()
+	nodes, err := o.startNodes(kinds, others+2)
+	if err != nil {
+		return nil, err
+	}
+	defer nodes.close()
+	return nodes.measure(o, measures...)
+}
+
+// runningNodes are nodes by their kind.
+type runningNodes map[string]*netlab.Worker
+
+func (o options) startNodes(kinds []string, pods int) (runningNodes, error) {
+	nodes := runningNodes{}
 	for _, kind := range kinds {
-		fmt.Fprintf(os.Stderr, "%s: %d endpoints\n", kind, others+2)
-		n, err := o.startNode(kind, others+2)
+		fmt.Fprintf(os.Stderr, "%s: %d endpoints\n", kind, pods)
+		n, err := o.startNode(kind, pods)
 		if err != nil {
+			nodes.close()
 			return nil, err
 		}
 		nodes[kind] = n
 	}
-	return o.measure(kinds, func(kind string) (s report.Sample, err error) {
+	return nodes, nil
+}
+
+func (nodes runningNodes) measure(o options, measures ...string) (report.Rounds, error) {
+	return o.measure(slices.Collect(maps.Keys(nodes)), func(kind string) (s report.Sample, err error) {
 		return s, nodes[kind].Ask(nodeRequest{Window: o.window, Measures: measures}, &s)
 	})
 }
 
+func (nodes runningNodes) close() {
+	for _, n := range nodes {
+		_ = n.Close()
+	}
+}
+
 func (o options) startNode(kind string, pods int) (*netlab.Worker, error) {
-	if kind == older {
+	if kind == older || kind == olderListed {
 		o.bin = o.older
 	}
 	n, err := netlab.StartWorker(nodeCommand, kind, fmt.Sprint(pods), o.bin)

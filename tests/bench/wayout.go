@@ -1,0 +1,120 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/vishvananda/netlink"
+
+	"mknet/tests/bench/report"
+	"mknet/tests/bench/side"
+	"mknet/tests/lab/netlab"
+)
+
+// wayOut names the traffic from a pod through NAT to a server behind the uplink, also for -only.
+const wayOut = "way-out"
+
+// Kinds whose pods have an allow list.
+const listed, olderListed = "mknet-list", "mknet-older-list"
+
+var confinedPodList = []map[string]any{{
+	"type": "mk-cni", "mode": "veth", "ipMasq": true,
+	"list": map[string]any{"entries": []string{netlab.InternetAddr + ":*"}},
+}}
+
+// Measures of the way out. Each is the CPU time of client and server, whose system calls also do the host's work.
+const (
+	requestCPU    = "request-cpu"    // of a request and its reply on an open connection
+	connectionCPU = "connection-cpu" // of a connection with one such request
+	uploadCPU     = "upload-cpu"
+	downloadCPU   = "download-cpu"
+)
+
+var wayOutColumns = []report.Column{
+	{Measure: requestCPU, Head: "request us", Format: "%.1f", Unit: "us", Compare: true},
+	{Measure: connectionCPU, Head: "connection us", Format: "%.0f", Unit: "us", Compare: true},
+	{Measure: uploadCPU, Head: "upload s/Gbit", Format: "%.4f", Unit: "s/Gbit", Compare: true},
+	{Measure: downloadCPU, Head: "download s/Gbit", Format: "%.4f", Unit: "s/Gbit", Compare: true},
+}
+
+// wayOutTurns is how often each kind has its turn in a round. The machine's speed changes less between short turns.
+const wayOutTurns = 8
+
+// benchWayOut compares the CPU time of a pod's way out with that of ptp with ipMasq.
+func benchWayOut(o options) (report.Figures, error) {
+	kinds := []string{ptp, mknet, listed}
+	if o.older != "" {
+		kinds = append(kinds, older, olderListed)
+	}
+	rounds, err := measureWayOut(o, kinds)
+	if err != nil {
+		return nil, err
+	}
+	var figures report.Figures
+	figures.Compare(rounds, "way out", ptp, kinds, wayOutColumns)
+	for _, c := range wayOutColumns {
+		figures.PrintRange(rounds, mknet+"."+c.Measure+"/"+older, "x")
+		figures.PrintRange(rounds, listed+"."+c.Measure+"/"+olderListed, "x")
+	}
+	for i := range figures {
+		figures[i].Name = wayOut + "." + figures[i].Name
+	}
+	return figures, nil
+}
+
+// measureWayOut takes one measure after the other, so that the turns that it compares are close in time. A round has
+// the means of its turns.
+func measureWayOut(o options, kinds []string) (report.Rounds, error) {
+	nodes, err := o.startNodes(kinds, 1)
+	if err != nil {
+		return nil, err
+	}
+	defer nodes.close()
+	rounds := make(report.Rounds, o.rounds)
+	for i := range rounds {
+		rounds[i] = map[string]report.Sample{}
+		for _, kind := range kinds {
+			rounds[i][kind] = report.Sample{}
+		}
+	}
+	o.rounds *= wayOutTurns
+	o.window /= wayOutTurns
+	for _, c := range wayOutColumns {
+		turns, err := nodes.measure(o, c.Measure)
+		if err != nil {
+			return nil, err
+		}
+		for i, turn := range turns {
+			for kind, s := range turn {
+				rounds[i/wayOutTurns][kind][c.Measure] += s[c.Measure] / wayOutTurns
+			}
+		}
+	}
+	return rounds, nil
+}
+
+// throughNAT runs a client in the first pod, and a server behind the uplink. The server has no route to the pod.
+func throughNAT(load string, window time.Duration) (side.Result, error) {
+	line := fmt.Sprintf("cost -as %s -server %s -to %s -for %s", load, internet.Name, netlab.InternetAddr, window)
+	r, err := side.Run(inPod(0, line))
+	// All nodes share the kernel's conntrack table, so finished connections would slow the later turns.
+	return r, errors.Join(err, netlink.ConntrackTableFlush(netlink.ConntrackTable))
+}
+
+// costOut returns a measure of the way out: us for each request, or else s/Gbit.
+func costOut(measure string) func(*node, time.Duration, report.Sample) error {
+	return func(_ *node, window time.Duration, s report.Sample) error {
+		r, err := throughNAT(strings.TrimSuffix(measure, "-cpu"), window)
+		if err != nil {
+			return err
+		}
+		if r.Count > 0 {
+			s[measure] = 1e6 * r.CPUSeconds / float64(r.Count)
+		} else {
+			s[measure] = 1e9 * r.CPUSeconds / r.Bits
+		}
+		return nil
+	}
+}
