@@ -44,7 +44,7 @@ type options struct {
 	to     string // address of the server
 	port   int
 	window time.Duration // of sending
-	flows  int           // in parallel; for datagrams one after the other
+	flows  int           // of datagrams, one after the other
 	role   string        // of a TCP connection's end
 	server string        // the network namespace of cost's server
 

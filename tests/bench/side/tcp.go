@@ -7,7 +7,6 @@ import (
 	"net"
 	"os"
 	"runtime"
-	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -21,8 +20,7 @@ var roles = map[string]func(conn net.Conn, window time.Duration) (Result, error)
 	"sink": sink, "source": source, "ask": ask, "echo": echo,
 }
 
-// tcp plays a role on each of the connections, all at the same time. With -listen it is the
-// server.
+// tcp plays a role on one connection. With -listen it is the server.
 func tcp(o options) (r Result, err error) {
 	next := func() (net.Conn, error) { return dial(o.address()) }
 	if o.listen {
@@ -34,27 +32,17 @@ func tcp(o options) (r Result, err error) {
 		ready()
 		next = l.Accept
 	}
-	results, errs := make([]Result, o.flows), make([]error, o.flows)
-	var wg sync.WaitGroup
-	for i := range results {
-		conn, err := next()
-		if err == nil {
-			err = conn.SetDeadline(time.Now().Add(o.window + Patience))
-		}
-		if err != nil {
-			return r, err
-		}
-		wg.Go(func() {
-			results[i], errs[i] = roles[o.role](conn, o.window)
-			_ = conn.Close()
-		})
+	conn, err := next()
+	if err != nil {
+		return r, err
 	}
-	wg.Wait()
-	for _, other := range results {
-		r = r.plus(other)
+	defer conn.Close()
+	if err := conn.SetDeadline(time.Now().Add(o.window + Patience)); err != nil {
+		return r, err
 	}
+	r, err = roles[o.role](conn, o.window)
 	r.CPUSeconds = cpuSeconds()
-	return r, errors.Join(errs...)
+	return r, err
 }
 
 // dial retries until the link works.
