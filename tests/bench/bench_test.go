@@ -158,6 +158,26 @@ func TestTablesShowStallsAndMissingSamples(t *testing.T) {
 		"| a request on an idle link: p99, ms | 70 | only 0 samples; stalled in 3 of 3 |")
 }
 
+func TestLongWaitOnAnIdleLinkIsAStall(t *testing.T) {
+	idle := side.Load{Requests: side.NewConnections}
+	for _, c := range []struct {
+		name    string
+		load    side.Load
+		outcome side.Outcome
+		stalls  float64
+	}{
+		{"quick requests", idle, side.Outcome{Times: []float64{0.001, 0.002}}, 0},
+		{"a repeated SYN", idle, side.Outcome{Times: []float64{0.001, 1}}, 1},
+		{"a timeout", idle, side.Outcome{Times: []float64{0.001}, TimedOut: true}, 1},
+		{"a wait behind downloads", sparse(downloads(4)), side.Outcome{Times: []float64{0.3}}, 0},
+	} {
+		got := linkSample(c.load, c.outcome, side.Transfer{Bytes: 1, Seconds: 1}, 1, 1)
+		if got.Sample[stallMeasure] != c.stalls || len(got.Times) != len(c.outcome.Times) {
+			t.Errorf("%s: %+v, want %g stalls and all times", c.name, got, c.stalls)
+		}
+	}
+}
+
 func TestMediansAndRatios(t *testing.T) {
 	rounds := report.Rounds{
 		{"full": {"tcp": 9}, "pasta": {"tcp": 1}},

@@ -143,7 +143,7 @@ func (h *linkHost) startClient() (err error) {
 	h.client = jsonrpc.NewClient(side.Pipes{Reader: out, WriteCloser: in})
 	return h.lab.wait(func() error {
 		reply, err := h.measure(pumpRow{load: side.Load{Requests: side.BackToBack}}, time.Millisecond)
-		if err == nil && reply.Sample[stallMeasure] > 0 {
+		if err == nil && len(reply.Times) == 0 {
 			return errors.New("the server does not answer")
 		}
 		return err
@@ -218,12 +218,27 @@ func (h *linkHost) watch(load side.Load, window time.Duration) (linkReply, error
 	if load.Upload {
 		transfer = <-uploaded
 	}
-	if err != nil || outcome.TimedOut || transfer.Stalled {
+	if err != nil {
 		return stalled, err
 	}
+	return linkSample(load, outcome, transfer, cpuSeconds, cores), nil
+}
+
+// idleStallMillis is Linux's shortest timeout for a retransmission. On an idle link, one such wait takes much of the
+// window, but changes neither the median nor the 99th percentile.
+const idleStallMillis = 200
+
+// linkSample keeps the times of a round that has stalled, because the percentile must include the worst rounds.
+func linkSample(load side.Load, outcome side.Outcome, transfer side.Transfer, cpuSeconds, cores float64) linkReply {
 	reply := linkReply{Sample: report.Sample{}}
+	var longest float64
 	for _, seconds := range outcome.Times {
 		reply.Times = append(reply.Times, 1000*seconds)
+		longest = max(longest, 1000*seconds)
+	}
+	if outcome.TimedOut || transfer.Stalled || (load.Flows == 0 && longest >= idleStallMillis) {
+		reply.Sample[stallMeasure] = 1
+		return reply
 	}
 	if len(reply.Times) > 0 {
 		reply.Sample[timeMeasure] = report.Median(reply.Times)
@@ -234,7 +249,7 @@ func (h *linkHost) watch(load side.Load, window time.Duration) (linkReply, error
 		reply.Sample[speedMeasure] = speed
 		reply.Sample[cpuMeasure] = cores / speed
 	}
-	return reply, nil
+	return reply
 }
 
 func (h *linkHost) cpuTime() (sum time.Duration) {
