@@ -2,8 +2,10 @@
 // run the same code. The path of a packet:
 //
 //  1. The kernel puts it into a queue of the TUN: bulk traffic into the first, the rest into the second (tun.Steer).
-//  2. sender.fill reads the queue until it is empty, and collects the packets as frames in one buffer.
-//  3. writer.flush sends the buffer with one write, through the queue's own connection, its lane.
+//  2. streamSender.fill reads the queue until it is empty. It collects the packets as frames in one buffer, and
+//     joins those that continue a flow (join.go).
+//  3. writer.flush sends the buffer with one write, through the queue's own connection, its lane. If a flow has
+//     changed its queue, its earlier packets go first (order.go).
 //  4. The other end's receiver reads a lane, checks each packet (wire.Check) and writes it to its TUN.
 //  5. Now and then the receiver reports how much it has read. A sender without credit stops reading its queue, and the kernel drops packets there.
 //
