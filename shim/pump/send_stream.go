@@ -16,7 +16,7 @@ import (
 // before it writes a batch. This makes 64-byte UDP 19 % faster (measured).
 //
 // On a busy machine each yield costs a whole time slice. So only a burst of datagrams waits:
-// a lone packet is urgent, and TCP would slow down with its acknowledgements.
+// a lone packet is urgent, and so are TCP's acknowledgements.
 const yields = 2
 
 // mostDrained ends a drain during a flood. A TUN's queue holds fewer packets.
@@ -132,8 +132,7 @@ func (b *streamSender) read(fd, room, messages int) bool {
 			b.err = io.ErrUnexpectedEOF
 			return true
 		case errors.Is(err, unix.EAGAIN):
-			burst := b.packets > 1 && b.endsWithDatagram()
-			if !burst || tries == yields {
+			if tries == yields || !b.inBurst() {
 				b.emptied = true
 				return b.frames > 0
 			}
@@ -149,8 +148,11 @@ func (b *streamSender) read(fd, room, messages int) bool {
 	return true
 }
 
-// endsWithDatagram reports whether more datagrams could join the last frame.
-func (b *streamSender) endsWithDatagram() bool {
+// inBurst reports whether the batch has several single datagrams, and more could join the last one.
+func (b *streamSender) inBurst() bool {
+	if b.packets < 2 || b.ipBytes > b.packets*b.s.cfg.MTUBytes || b.offloads&wire.OffloadUSO4 == 0 {
+		return false
+	}
 	last, ok := parseSegments(b.buf[b.lastAt:b.end])
-	return ok && last.protocol == unix.IPPROTO_UDP && b.offloads&wire.OffloadUSO4 != 0
+	return ok && last.protocol == unix.IPPROTO_UDP
 }
