@@ -22,7 +22,7 @@
 //
 // It needs CAP_NET_ADMIN, CAP_NET_BIND_SERVICE for a vsock port below 1024, and as PID 1 all
 // of root's capabilities. It needs no other program and no /sys. It uses /proc for the kernel
-// command line and to turn IPv6 off.
+// command line and to turn IPv6 off. With /proc and CAP_SYS_NICE, bulk traffic is faster.
 package main
 
 import (

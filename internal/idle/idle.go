@@ -24,7 +24,8 @@ type Link struct {
 	Ping   wakeup.Signal // the pump must find out whether the peer lives
 	Report wakeup.Signal // mknetd needs the counters
 
-	// Busy, if not nil, is called when the link begins to carry bulk traffic. Its result is called when that ends.
+	// Busy, if not nil, is called when a session with two lanes begins to carry bulk traffic. Its result is called
+	// when that ends.
 	Busy func() (end func())
 }
 

@@ -7,8 +7,8 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// packets is the length of each queue, as on Ethernet. With a TUN's own 500, many downloads lose packets before
-// these are large. Small flows do not wait in the queue of bulk traffic.
+// packets is the length of each queue, as on Ethernet. With a TUN's default of 500, parallel downloads lose so many
+// packets that TCP sends only small ones. The longer queue delays only bulk traffic.
 const packets = 1000
 
 // Route is a netlink connection to the TUN's namespace.

@@ -57,7 +57,8 @@ func (s *segments) hasRoomFor(next *segments) bool {
 		len(s.bytes)-atIP+more <= wire.MaxPacketBytes
 }
 
-// isFollowedBy reports whether a cut would give next its own headers back.
+// isFollowedBy reports whether a cut would give next its own headers back, apart from an identification without
+// a meaning.
 func (s *segments) isFollowedBy(next *segments) bool {
 	if s.transportAt != next.transportAt || s.payloadAt != next.payloadAt {
 		return false

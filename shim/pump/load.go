@@ -8,8 +8,8 @@ import (
 	wire "mknet/spec/pump"
 )
 
-// A session is busy while its bulk lane carries busyBytes in a busyPeriod. The rate is low, because a child
-// without KVM has no CPU left at three times as much.
+// A session is busy while its bulk lane carries busyBytes in a busyPeriod, which is 1 MiB a second. The rate is
+// low, because 3 MiB a second in small packets already take the whole CPU of an emulated child.
 const (
 	busyBytes  = 256 << 10
 	busyPeriod = 250 * time.Millisecond
@@ -59,12 +59,14 @@ func (s *session) watchLoad() {
 
 // stayBusy returns after the first quiet period.
 func (s *session) stayBusy() {
+	end := func() {}
 	if s.idle.Busy != nil {
-		end := s.idle.Busy()
-		defer end()
+		end = s.idle.Busy()
 	}
+	// The phase changes second, because an urgentReader then reads and writes the priority of its thread.
 	s.load.phase.Add(1)
 	defer s.load.phase.Add(1)
+	defer end()
 	tick := time.NewTicker(busyPeriod)
 	defer tick.Stop()
 	for s.load.bytes.Swap(0) >= busyBytes {

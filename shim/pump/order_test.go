@@ -62,6 +62,7 @@ func (l *link) relayed(t *testing.T, lanes, from int) []*relay {
 		return primary, child
 	}
 	l.begin(t)
+	netlab.Must(t, l.ping(t, netlab.IPv4)) // until the session runs, all TCP is bulk
 	return relays
 }
 
@@ -174,8 +175,8 @@ func flowsKeepTheirOrder(t *testing.T, lanes int, f netlab.Family) {
 		relays[random.IntN(lanes)].holdUp(func() {
 			for range packets {
 				sent++
-				binary.BigEndian.PutUint32(b, sent)
-				_, err := sender.Write(b[:[]int{4, 1200, 1200, 1200, 1300}[random.IntN(5)]])
+				padding := []int{4, 1200, 1200, 1200, 1300}[random.IntN(5)]
+				_, err := sender.Write(binary.BigEndian.AppendUint32(make([]byte, padding), sent))
 				netlab.Must(t, err)
 				_, err = stream.Write(b[:500])
 				netlab.Must(t, err)
@@ -199,8 +200,10 @@ func flowsKeepTheirOrder(t *testing.T, lanes int, f netlab.Family) {
 		for got < sent {
 			got++
 			netlab.Must(t, receiver.SetReadDeadline(time.Now().Add(limit)))
-			if _, err := receiver.Read(b); err != nil || binary.BigEndian.Uint32(b) != got {
-				t.Fatalf("got datagram %d and %v, want %d", binary.BigEndian.Uint32(b), err, got)
+			n, err := receiver.Read(b)
+			netlab.Must(t, err)
+			if numberOf(b[:n]) != got {
+				t.Fatalf("got datagram %d, want %d", numberOf(b[:n]), got)
 			}
 		}
 	}

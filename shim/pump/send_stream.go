@@ -19,7 +19,7 @@ import (
 // a lone packet is urgent, and so are TCP's acknowledgements.
 const yields = 2
 
-// mostDrained ends a drain during a flood. A TUN's queue holds fewer packets.
+// mostDrained ends a drain during a flood. It is four times what a queue of mknet's TUNs holds.
 const mostDrained = 4096
 
 // streamSender carries the packets of one queue to a stream, in their order. Without credit it waits, and the
@@ -52,25 +52,25 @@ func (b *streamSender) send() {
 	}
 }
 
-// drain returns when the packets that are in the queue now are written, or the session has ended. It may run
+// drain writes the packets that are in the queue now. It returns false if the session has ended before. It may run
 // beside send.
-func (b *streamSender) drain() {
+func (b *streamSender) drain() (drained bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	err := b.queue.SyscallConn().Control(func(fd uintptr) {
-		for packets := 0; packets < mostDrained && !b.s.ended(); packets += b.packets {
+		for packets := 0; !drained && !b.s.ended(); {
 			b.sendBatchLocked(fd)
-			if b.emptied {
-				return
-			}
+			packets += b.packets
+			drained = b.emptied || packets >= mostDrained
 		}
 	})
 	if err != nil {
 		b.s.fail(&QueueError{b.queue.Name(), err})
 	}
+	return drained
 }
 
-// awaitBatch returns when the sender has no batch in its hands.
+// awaitBatch returns after the current batch is written.
 func (b *streamSender) awaitBatch() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -90,14 +90,21 @@ func (b *streamSender) sendBatchLocked(fd uintptr) bool {
 		case <-b.s.done:
 		}
 	default:
-		b.s.order.beforeBatch(b)
-		if err := b.lane.writer.flush(b.buf[:b.end]); err != nil {
-			b.lane.lost(err)
-			break
-		}
-		b.count()
+		b.write()
 	}
 	return true
+}
+
+func (b *streamSender) write() {
+	if !b.s.order.beforeBatch(b) {
+		return
+	}
+	if err := b.lane.writer.flush(b.buf[:b.end]); err != nil {
+		b.lane.lost(err)
+		return
+	}
+	b.s.order.afterBatch(b)
+	b.count()
 }
 
 // fill begins a batch, and reads the queue until it is empty or the batch is full. It returns false if it must

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"net"
 	"sync"
 	"syscall"
@@ -91,6 +90,8 @@ func (s *session) run(ctx context.Context) error {
 	}
 	stop := context.AfterFunc(ctx, func() { s.fail(context.Cause(ctx)) })
 	defer stop()
+	endOrder := s.order.begin()
+	defer endOrder()
 
 	var senders, receivers sync.WaitGroup
 	stopJob := s.startJob(ctx, &senders)
@@ -112,7 +113,6 @@ func (s *session) run(ctx context.Context) error {
 	}
 	err := s.closeLanes()
 	receivers.Wait()
-	s.order.reported(wire.Credit{Lane: wire.LaneBulk, Frames: math.MaxUint64}) // the rest is lost
 	for _, q := range s.queues {
 		if e := q.SetDeadline(time.Time{}); e != nil && !errors.As(s.cause, new(*QueueError)) {
 			err = errors.Join(err, &QueueError{q.Name(), e})

@@ -86,14 +86,17 @@ func (u *urgentReader) setBusy(busy bool) {
 	u.busy = busy
 }
 
-// setSlice lets the thread preempt others when it wakes. It keeps the nice value, and leaves a thread with a
-// real-time or idle policy alone. 0 is the kernel's default. A failure only costs latency.
+// setSlice lets the thread preempt others when it wakes. It keeps the nice value, and leaves a thread with another
+// policy alone, except that of a busy mk-agent. 0 is the kernel's default. A failure only costs latency.
 func setSlice(slice time.Duration) {
 	attr, err := unix.SchedGetAttr(0, 0)
-	if err != nil || attr.Policy != unix.SCHED_NORMAL && attr.Policy != unix.SCHED_BATCH {
+	if err != nil {
 		return
 	}
-	attr.Policy = unix.SCHED_NORMAL
-	attr.Runtime = uint64(slice)
-	_ = unix.SchedSetAttr(0, attr, 0)
+	busyAgent := attr.Policy == unix.SCHED_BATCH && attr.Nice < 0
+	if attr.Policy == unix.SCHED_NORMAL || busyAgent {
+		attr.Policy = unix.SCHED_NORMAL
+		attr.Runtime = uint64(slice)
+		_ = unix.SchedSetAttr(0, attr, 0)
+	}
 }

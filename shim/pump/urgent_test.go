@@ -13,6 +13,7 @@ import (
 
 	"mknet/internal/rawio"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 // urgentQueue returns the reader of a latency lane's queue, the queue, and the kernel's end.
@@ -77,20 +78,22 @@ func TestIdleReaderGivesItsThreadBack(t *testing.T) {
 
 // mk-agent gives all its threads SCHED_BATCH at the start of each busy phase.
 func TestBusyReaderPreemptsInEachPhase(t *testing.T) {
+	suite.Root(t)
 	runtime.LockOSThread() // the thread ends with the test
 	u, q, kernel := urgentQueue(t)
 	put(t, kernel, false, packet(64, 2, 0)) // so a busy reader does not wait
 	u.try = func(uintptr) bool { return false }
-	for _, phase := range []uint32{1, 3} {
-		before, err := unix.SchedGetAttr(0, 0)
-		netlab.Must(t, err)
-		before.Policy = unix.SCHED_BATCH
-		netlab.Must(t, unix.SchedSetAttr(0, before, 0))
-		u.load.phase.Store(phase)
+	for _, step := range []struct {
+		phase uint32
+		nice  int32
+		want  uint32
+	}{{1, -15, unix.SCHED_NORMAL}, {3, -15, unix.SCHED_NORMAL}, {5, 0, unix.SCHED_BATCH}} { // the last is an operator's
+		netlab.Must(t, unix.SchedSetAttr(0, &unix.SchedAttr{Policy: unix.SCHED_BATCH, Nice: step.nice}, 0))
+		u.load.phase.Store(step.phase)
 		equal(t, "busy", u.tryOrWait(q.Fd()), true)
 		after, err := unix.SchedGetAttr(0, 0)
 		netlab.Must(t, err)
-		equal(t, fmt.Sprint("policy in phase ", phase), after.Policy, unix.SCHED_NORMAL)
+		equal(t, fmt.Sprint("policy in phase ", step.phase), after.Policy, step.want)
 	}
 }
 

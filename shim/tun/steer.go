@@ -12,11 +12,12 @@ import (
 // errNoSteering: the kernel has no TUNSETSTEERINGEBPF or no BPF, or does not allow them.
 var errNoSteering = errors.New("the kernel has no steering programs for TUN")
 
-// Steer makes the device put bulk traffic into queue 0: fragments, and each TCP or UDP flow
-// that has more than 32 KiB waiting. Everything else goes into queue 1.
+// Steer makes the device put bulk traffic into queue 0: fragments, and each flow that has more
+// than 32 KiB waiting. Everything else goes into queue 1.
 //
-// Run of mknet/shim/pump keeps the packets of a flow in order, and lets a flow return to
-// queue 1. With another reader, a flow moves to queue 0 at most once, and stays there.
+// If you give the returned queues to Run of mknet/shim/pump, it keeps the packets of a flow in
+// order, and lets a flow return to queue 1. Otherwise, and on a message transport, all TCP is
+// bulk, and another flow moves to queue 0 at most once.
 //
 // It returns the queues to use: only the first if the kernel cannot steer. The program
 // stays with the device.

@@ -299,7 +299,7 @@ func steers(t *testing.T, f netlab.Family) {
 	receive(t, q[pump.LaneBulk], peer, 20+31)
 	receive(t, q[pump.LaneBulk], peer, 20+32)
 
-	// A new TCP connection is not bulk.
+	// Without a pump, a TCP SYN is bulk.
 	if err := within(t, ns, func() error { // a Dial sends no SYN if its time has passed before
 		domain, to := unix.AF_INET, unix.Sockaddr(&unix.SockaddrInet4{Addr: [4]byte{10, 9, 0, 2}, Port: 80})
 		if f == netlab.IPv6 {
@@ -314,12 +314,12 @@ func steers(t *testing.T, f netlab.Family) {
 	}); !errors.Is(err, unix.EINPROGRESS) {
 		t.Fatalf("connect: %v", err)
 	}
-	if err := q[pump.LaneLatency].SetDeadline(time.Now().Add(20 * time.Second)); err != nil {
+	if err := q[0].SetDeadline(time.Now().Add(20 * time.Second)); err != nil {
 		t.Fatal(err)
 	}
 	for {
 		b := make([]byte, 2000)
-		n, err := q[pump.LaneLatency].Read(b)
+		n, err := q[0].Read(b)
 		if err != nil {
 			t.Fatalf("wait for the SYN: %v", err)
 		}

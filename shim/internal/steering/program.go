@@ -32,8 +32,7 @@ const (
 	key        = -8
 	protocol   = -16
 	isFragment = -24
-	isBareAck  = -32
-	secondWord = -40
+	newFlags   = -32
 )
 
 // skbLength is the offset of len in struct __sk_buff.
@@ -42,12 +41,13 @@ const skbLength = 0
 // instructions returns the program. It gets a socket buffer with the IP header first, and returns the index of
 // the queue. A load beyond the packet ends it with 0 (Documentation/bpf/classic_vs_extended.rst).
 func instructions(table int) asm.Instructions {
-	return slices.Concat(parseIP(), parseTransport(), takeFingerprint(), chooseQueue(table), asm.Instructions{
+	ends := asm.Instructions{
 		asm.Mov.Imm(asm.R0, pump.LaneBulk).WithSymbol("bulk"),
 		asm.Return(),
 		asm.Mov.Imm(asm.R0, pump.LaneLatency).WithSymbol("latency"),
 		asm.Return(),
-	})
+	}
+	return slices.Concat(parseIP(), hashFlow(), takeFingerprint(), findSlots(table), chooseQueue(), updateSlot(), ends)
 }
 
 // mixInto is mix, with the word in R0.
@@ -69,7 +69,7 @@ func parseIP() asm.Instructions {
 		asm.Mov.Reg(skb, asm.R1),
 		asm.Mov.Imm(flow, 0),
 		asm.StoreMem(asm.RFP, isFragment, flow, asm.DWord),
-		asm.StoreMem(asm.RFP, isBareAck, flow, asm.DWord),
+		asm.StoreMem(asm.RFP, newFlags, flow, asm.DWord),
 		asm.LoadAbs(0, asm.Byte),
 		asm.Mov.Reg(offset, asm.R0),
 		asm.RSh.Imm(asm.R0, 4),
@@ -99,61 +99,54 @@ func parseIP() asm.Instructions {
 	})
 }
 
-// parseTransport completes the hash with protocol and ports.
-func parseTransport() asm.Instructions {
+// hashFlow completes the hash with protocol and ports, and sets protocol. It ends the program for ICMP.
+func hashFlow() asm.Instructions {
 	return slices.Concat(asm.Instructions{
-		asm.JEq.Imm(asm.R0, unix.IPPROTO_TCP, "ports").WithSymbol("transport"),
-		asm.JEq.Imm(asm.R0, unix.IPPROTO_UDP, "ports"),
-		asm.LoadMem(asm.R0, asm.RFP, isFragment, asm.DWord),
+		asm.JEq.Imm(asm.R0, unix.IPPROTO_ICMP, "icmp").WithSymbol("transport"),
+		asm.JNE.Imm(asm.R0, unix.IPPROTO_ICMPV6, "flow"),
+		asm.LoadMem(asm.R0, asm.RFP, isFragment, asm.DWord).WithSymbol("icmp"),
 		asm.JNE.Imm(asm.R0, 0, "bulk"),
 		asm.Ja.Label("latency"),
 
-		asm.StoreMem(asm.RFP, protocol, asm.R0, asm.DWord).WithSymbol("ports"),
+		asm.StoreMem(asm.RFP, protocol, asm.R0, asm.DWord).WithSymbol("flow"),
 	}, mixInto(flow), asm.Instructions{
-		asm.LoadInd(asm.R0, offset, 0, asm.Word),
-	}, mixInto(flow))
+		asm.JEq.Imm(asm.R0, unix.IPPROTO_TCP, "ports"),
+		asm.JNE.Imm(asm.R0, unix.IPPROTO_UDP, "hashed"),
+		asm.LoadInd(asm.R0, offset, 0, asm.Word).WithSymbol("ports"),
+		asm.Add.Reg32(flow, asm.R0),
+		asm.Mul.Imm32(flow, scatter).WithSymbol("hashed"),
+	})
 }
 
-// takeFingerprint reads the words of fingerprintWords, and sets isBareAck.
+// takeFingerprint calculates it as ReceiptOf does, and sets flagBareAck.
 func takeFingerprint() asm.Instructions {
-	const second = asm.R1
+	const payloadBytes = asm.R1
 	return slices.Concat(asm.Instructions{
+		asm.Mov.Reg(fingerprint, flow),
 		asm.LoadMem(asm.R0, asm.RFP, protocol, asm.DWord),
-		asm.JEq.Imm(asm.R0, unix.IPPROTO_UDP, "udp"),
-
-		asm.LoadInd(asm.R0, offset, 12, asm.Half), // the header's length and the flags
-		asm.Mov.Reg(asm.R1, asm.R0),
-		asm.And.Imm(asm.R1, tcpControls),
-		asm.JNE.Imm(asm.R1, tcpACK, "numbers"),
-		asm.RSh.Imm(asm.R0, 12),
-		asm.LSh.Imm(asm.R0, 2),
-		asm.Add.Reg(asm.R0, offset),
-		asm.LoadMem(asm.R1, skb, skbLength, asm.Word),
-		asm.JNE.Reg(asm.R0, asm.R1, "numbers"),
-		asm.StoreMem(asm.RFP, isBareAck, asm.R0, asm.DWord),
-		asm.Add.Imm(offset, 4).WithSymbol("numbers"),
-		asm.Mov.Reg(second, offset),
-		asm.Add.Imm(second, 4),
+		asm.JEq.Imm(asm.R0, unix.IPPROTO_TCP, "tcp"),
+		asm.LoadMem(offset, skb, skbLength, asm.Word),
+		asm.Sub.Imm(offset, 12), // so that the last words have the places of TCP's numbers
 		asm.Ja.Label("words"),
 
-		asm.Mov.Reg(second, offset).WithSymbol("udp"),
-		asm.LoadMem(asm.R2, skb, skbLength, asm.Word),
-		asm.Sub.Imm(asm.R2, 12),
-		asm.JSLT.Reg(asm.R2, offset, "words"),
-		asm.Add.Imm(offset, 8),
-		asm.Mov.Reg(second, asm.R2),
-		asm.Add.Imm(second, 8),
+		asm.LoadInd(asm.R0, offset, 12, asm.Half).WithSymbol("tcp"), // the header's length and the flags
+		asm.Mov.Reg(asm.R2, asm.R0),
+		asm.RSh.Imm(asm.R2, 12),
+		asm.LSh.Imm(asm.R2, 2),
+		asm.LoadMem(payloadBytes, skb, skbLength, asm.Word),
+		asm.Sub.Reg(payloadBytes, offset),
+		asm.Sub.Reg(payloadBytes, asm.R2),
+		asm.Add.Reg32(fingerprint, payloadBytes),
+		asm.JNE.Imm(payloadBytes, 0, "words"),
+		asm.And.Imm(asm.R0, tcpControls),
+		asm.JNE.Imm(asm.R0, tcpACK, "words"),
+		asm.Mov.Imm(asm.R0, flagBareAck),
+		asm.StoreMem(asm.RFP, newFlags, asm.R0, asm.DWord),
 
-		asm.StoreMem(asm.RFP, secondWord, second, asm.DWord).WithSymbol("words"),
-		asm.Mov.Reg(fingerprint, flow),
-		asm.LoadInd(asm.R0, offset, 0, asm.Word),
+		asm.LoadInd(asm.R0, offset, 4, asm.Word).WithSymbol("words"),
 	}, mixInto(fingerprint), asm.Instructions{
-		asm.LoadMem(offset, asm.RFP, secondWord, asm.DWord),
-		asm.LoadInd(asm.R0, offset, 0, asm.Word),
-	}, mixInto(fingerprint), asm.Instructions{
-		asm.LoadMem(asm.R0, skb, skbLength, asm.Word),
-		asm.Add.Reg32(fingerprint, asm.R0),
-	})
+		asm.LoadInd(asm.R0, offset, 8, asm.Word),
+	}, mixInto(fingerprint))
 }
 
 // lookUp finds the slot with the index in R1, and leaves it in R0.
@@ -168,56 +161,96 @@ func lookUp(table int) asm.Instructions {
 	}
 }
 
-// chooseQueue applies the rules of the package comment, updates the slot and returns.
-func chooseQueue(table int) asm.Instructions {
-	const slot, cost, last, waiting, queue, scratch, moves = asm.R0, asm.R1, asm.R2, asm.R3, asm.R4, asm.R5, asm.R9
+// Registers after findSlots, which makes the last call.
+const (
+	slot    = asm.R0
+	flags   = asm.R1 // of this packet
+	last    = asm.R2
+	waiting = asm.R3
+	queue   = asm.R4
+	scratch = asm.R5
+	common  = asm.R9
+)
+
+// findSlots sets the registers above.
+func findSlots(table int) asm.Instructions {
 	return slices.Concat(asm.Instructions{
-		asm.Mov.Imm(asm.R1, movesSlot),
+		asm.Mov.Imm(asm.R1, commonSlot),
 	}, lookUp(table), asm.Instructions{
-		asm.Mov.Reg(moves, asm.R0),
+		asm.Mov.Reg(common, asm.R0),
 		asm.Mov.Reg(asm.R1, flow),
 		asm.RSh.Imm32(asm.R1, 32-slotBits),
 	}, lookUp(table), asm.Instructions{
+		asm.LoadMem(flags, asm.RFP, newFlags, asm.DWord),
 		asm.LoadMem(last, slot, atLast, asm.Word),
 		asm.LoadMem(waiting, slot, atWaiting, asm.Half),
 		asm.LoadMem(queue, slot, atQueue, asm.Byte),
-		asm.Mov.Imm(cost, ackBytes),
-		asm.LoadMem(scratch, asm.RFP, isBareAck, asm.DWord),
-		asm.JNE.Imm(scratch, 0, "count"),
-		asm.LoadMem(cost, skb, skbLength, asm.Word),
+	})
+}
 
-		// Look for a pause. The size of the run before it counts only if it was this flow's.
-		asm.LoadMem(scratch, slot, atUnsure, asm.Byte),
-		asm.JNE.Imm(scratch, 0, "count"),
+// chooseQueue applies the rules of the package comment to waiting and queue.
+func chooseQueue() asm.Instructions {
+	return asm.Instructions{
+		// Is there a pause?
+		asm.LoadMem(scratch, slot, atFlags, asm.Byte),
+		asm.JSet.Imm(scratch, flagTwin, "count"),
+		asm.JSet.Reg(scratch, flags, "count"), // two bare acknowledgements
 		asm.LoadMem(scratch, slot, atArrived, asm.Word),
 		asm.JNE.Reg(scratch, last, "count"),
 		asm.LoadMem(scratch, slot, atFlow, asm.Word),
-		asm.JNE.Reg(scratch, flow, "sparse"),
+		asm.JNE.Reg(scratch, flow, "sparse"), // a large burst before it was that of another flow
 		asm.JGT.Imm(waiting, bulkBytes, "pause"),
 		asm.Mov.Imm(queue, pump.LaneLatency).WithSymbol("sparse"),
+		// One receipt counts once, or a flood of twins would always have a pause.
+		asm.Mov.Reg(scratch, fingerprint),
+		asm.Xor.Imm32(scratch, -1),
+		asm.StoreMem(slot, atArrived, scratch, asm.Word),
 		asm.Mov.Imm(waiting, 0).WithSymbol("pause"),
 
-		asm.Add.Reg(waiting, cost).WithSymbol("count"),
+		asm.Mov.Imm(scratch, ackBytes).WithSymbol("count"),
+		asm.JSet.Imm(flags, flagBareAck, "add"),
+		asm.LoadMem(scratch, skb, skbLength, asm.Word),
+		asm.Add.Reg(waiting, scratch).WithSymbol("add"),
+		asm.JGT.Imm(waiting, bulkBytes, "busy"),
 		asm.LoadMem(scratch, asm.RFP, isFragment, asm.DWord),
 		asm.JNE.Imm(scratch, 0, "busy"),
-		asm.JLE.Imm(waiting, bulkBytes, "store"),
-		asm.Mov.Imm(waiting, bulkBytes+1).WithSymbol("busy"),
-		asm.JEq.Imm(queue, pump.LaneBulk, "store"),
-		asm.Mov.Imm(queue, pump.LaneBulk),
-		asm.Mov.Imm(scratch, 1),
-		asm.StoreXAdd(moves, scratch, asm.Word),
+		asm.LoadMem(scratch, asm.RFP, protocol, asm.DWord),
+		asm.JNE.Imm(scratch, unix.IPPROTO_TCP, "chosen"),
+		asm.LoadMem(scratch, common, atWatched, asm.Word),
+		asm.JNE.Imm(scratch, 0, "chosen"),
 
-		// If two packets in the bulk queue look alike, the arrival of the first must not count for the second.
-		asm.Mov.Imm(scratch, 0).WithSymbol("store"),
-		asm.JNE.Imm(queue, pump.LaneBulk, "sure"),
-		asm.JNE.Reg(fingerprint, last, "sure"),
+		asm.Mov.Imm(waiting, bulkBytes+1).WithSymbol("busy"),
+		asm.Mov.Imm(queue, pump.LaneBulk),
+		asm.LoadMem(scratch, slot, atQueue, asm.Byte),
+		asm.JEq.Imm(scratch, pump.LaneBulk, "chosen"),
 		asm.Mov.Imm(scratch, 1),
-		asm.StoreMem(slot, atUnsure, scratch, asm.Byte).WithSymbol("sure"),
+		asm.StoreXAdd(common, scratch, asm.Word), // at atMoves
+	}
+}
+
+// updateSlot looks for a twin, writes the slot, and returns the queue.
+func updateSlot() asm.Instructions {
+	return asm.Instructions{
+		asm.JNE.Imm(queue, pump.LaneBulk, "store").WithSymbol("chosen"),
+		asm.JEq.Reg(fingerprint, last, "twin"),
+		asm.LoadMem(scratch, slot, atArrived, asm.Word),
+		asm.JEq.Reg(fingerprint, scratch, "twin"),
+		// TCP's numbers soon advance. Another flow with twins may repeat any packet, so it stays distrusted.
+		asm.LoadMem(scratch, asm.RFP, protocol, asm.DWord),
+		asm.JEq.Imm(scratch, unix.IPPROTO_TCP, "store"),
+		asm.LoadMem(scratch, slot, atFlow, asm.Word),
+		asm.JNE.Reg(scratch, flow, "store"),
+		asm.LoadMem(scratch, slot, atFlags, asm.Byte),
+		asm.JSet.Imm(scratch, flagTwin, "twin"),
+		asm.Ja.Label("store"),
+		asm.Or.Imm(flags, flagTwin).WithSymbol("twin"),
+
+		asm.StoreMem(slot, atFlags, flags, asm.Byte).WithSymbol("store"),
 		asm.StoreMem(slot, atFlow, flow, asm.Word),
 		asm.StoreMem(slot, atLast, fingerprint, asm.Word),
 		asm.StoreMem(slot, atWaiting, waiting, asm.Half),
 		asm.StoreMem(slot, atQueue, queue, asm.Byte),
 		asm.Mov.Reg(asm.R0, queue),
 		asm.Return(),
-	})
+	}
 }

@@ -32,6 +32,7 @@ func load(t *testing.T) kernel {
 		t.Fatalf("%+v", err)
 	}
 	t.Cleanup(func() { program.Close() })
+	t.Cleanup(table.Watch())
 	return kernel{table, t, program}
 }
 
@@ -81,8 +82,9 @@ func (s *sender) packet(n int) []byte {
 	}
 	body := p[s.headerBytes():]
 	binary.BigEndian.PutUint16(body, s.port)
-	binary.BigEndian.PutUint32(body[8:], s.number)
+	binary.BigEndian.PutUint32(body[len(body)-4:], s.number)
 	if s.protocol == unix.IPPROTO_TCP {
+		binary.BigEndian.PutUint32(body[8:], s.number)
 		copy(body[12:], []byte{5 << 4, tcpACK})
 	}
 	return p
@@ -113,11 +115,13 @@ var senders = []sender{
 	{protocol: unix.IPPROTO_UDP, ipv6: true},
 }
 
+var tunnels = []sender{{protocol: unix.IPPROTO_ESP}, {protocol: unix.IPPROTO_GRE, ipv6: true}}
+
 // play runs a script, and returns the queue of each packet:
 //
 //	k  a packet of 1 KiB       +  of a byte more           s  the same packet again
 //	f  a first fragment        g  a later one              a  a bare acknowledgement
-//	.  the last packet arrives                             ,  the one before it arrives
+//	.  the last packet arrives   ,  the one before it arrives   r  that one again
 func (k kernel) play(s *sender, script string) (queues string) {
 	var sent [][]byte
 	for _, step := range script {
@@ -135,6 +139,8 @@ func (k kernel) play(s *sender, script string) (queues string) {
 			p = s.packet(1025)
 		case 's':
 			p = sent[len(sent)-1]
+		case 'r':
+			p = sent[len(sent)-2]
 		case 'a':
 			p = s.packet(s.headerBytes() + 20)
 		default:
@@ -152,7 +158,7 @@ func TestRules(t *testing.T) {
 	for _, tt := range []struct {
 		name, script, want string
 		moves              uint32
-		onlyTCP            bool
+		onlyTCP, noTCP     bool
 	}{
 		{name: "32 KiB may wait", script: n("k", 32), want: n("L", 32)},
 		{name: "a byte more", script: n("k", 31) + "+k", want: n("L", 31) + "BB", moves: 1},
@@ -163,14 +169,19 @@ func TestRules(t *testing.T) {
 		{name: "not between large bursts", script: n(busy+".", 3), want: moved + n("B", 66), moves: 1},
 		{name: "each move counts", script: busy + ".k." + busy, want: moved + "B" + moved, moves: 2},
 		{name: "a dropped packet is forgotten", script: busy + "k.k.k", want: moved + "BBL", moves: 1},
-		{name: "a twin proves nothing", script: busy + ".ks,k.k", want: moved + "BBBL", moves: 1},
+		{name: "a twin proves nothing", script: busy + ".ks,k.k", want: moved + "BBBL", moves: 1, onlyTCP: true},
+		{name: "nor anything after it", script: busy + ".ks,k.k.k", want: moved + "BBBBB", moves: 1, noTCP: true},
+		{name: "two packets in turn", script: busy + ".kr" + n("r,", 6), want: moved + n("B", 8), moves: 1, noTCP: true},
+		{name: "a flood of twins", script: "k." + n("s", 33), want: "L" + moved, moves: 1},
 		{name: "twins in the latency queue", script: "k." + n("s.", 50), want: n("L", 51)},
 		{name: "no overtaking of fragments", script: "k.fgkk.k.k", want: "LBBBBBL", moves: 1},
 		{name: "acknowledgements of a reply", script: "k." + n("a.", 15) + "k", want: n("L", 17), onlyTCP: true},
-		{name: "those of a download", script: "k." + n("a.", 17), want: n("L", 16) + "BB", moves: 1, onlyTCP: true},
+		{name: "one before each request", script: "k." + n("ak.", 50), want: n("L", 101), onlyTCP: true},
+		{name: "that after a busy time", script: busy + ".ak.ak.ak", want: moved + "BBLLLL", moves: 1, onlyTCP: true},
+		{name: "those of a download", script: "k." + n("a.", 17), want: n("L", 17) + "B", moves: 1, onlyTCP: true},
 	} {
-		for _, s := range senders {
-			if tt.onlyTCP && s.protocol != unix.IPPROTO_TCP {
+		for _, s := range slices.Concat(senders, tunnels) {
+			if tcp := s.protocol == unix.IPPROTO_TCP; tt.onlyTCP && !tcp || tt.noTCP && tcp {
 				continue
 			}
 			k := load(t)
@@ -199,7 +210,7 @@ func neighbour(s sender) sender {
 	ours, _ := ReceiptOf(s.packet(100))
 	for other := s; ; {
 		other.port++
-		if theirs, _ := ReceiptOf(other.packet(100)); theirs.SameFlow(ours) {
+		if theirs, _ := ReceiptOf(other.packet(100)); theirs.SameSlot(ours) {
 			return other
 		}
 	}
@@ -233,7 +244,32 @@ func TestFlowsSpreadOverTheSlots(t *testing.T) {
 	}
 }
 
-func TestOtherProtocols(t *testing.T) {
+func TestTCPIsBulkWithoutAPump(t *testing.T) {
+	for _, s := range senders {
+		k := load(t)
+		k.Watch()()
+		want := map[byte]string{unix.IPPROTO_TCP: "BB", unix.IPPROTO_UDP: "LL"}[s.protocol]
+		if got := k.play(&s, "k.k"); got != want || k.Moves() != 0 {
+			t.Errorf("%s: got %s and %d moves, want %s", s, got, k.Moves(), want)
+		}
+	}
+}
+
+// If the TUN lacks an offload, the kernel cuts a packet after the program has run.
+func TestLastSegmentHasTheReceiptOfTheWhole(t *testing.T) {
+	for _, s := range senders {
+		whole := s.packet(3000)
+		headers := s.headerBytes() + map[byte]int{unix.IPPROTO_TCP: 20, unix.IPPROTO_UDP: 8}[s.protocol]
+		last := slices.Concat(whole[:headers], whole[headers+2400:])
+		binary.BigEndian.PutUint32(last[s.headerBytes()+4:], 2400) // the sequence number, or length and checksum
+		want, _ := ReceiptOf(whole)
+		if got, ok := ReceiptOf(last); !ok || got != want {
+			t.Errorf("%s: got %+v, want %+v", s, got, want)
+		}
+	}
+}
+
+func TestPacketsWithoutAFlow(t *testing.T) {
 	for _, s := range []sender{{protocol: unix.IPPROTO_ICMP}, {protocol: unix.IPPROTO_ICMPV6, ipv6: true}} {
 		want := strings.Repeat("L", 40) + "BBL"
 		if got := load(t).play(&s, strings.Repeat("k", 40)+"fgk"); got != want {
@@ -253,8 +289,9 @@ func TestReceiptsAreThoseOfTheProgram(t *testing.T) {
 	k := load(t)
 	source := rand.NewChaCha8([32]byte{})
 	random := rand.New(source)
+	all := slices.Concat(senders, tunnels)
 	for range 2000 {
-		s := senders[random.IntN(len(senders))]
+		s := all[random.IntN(len(all))]
 		optionWords := 0
 		if !s.ipv6 {
 			optionWords = random.IntN(11)

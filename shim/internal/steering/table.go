@@ -1,18 +1,20 @@
 // Package steering chooses the queue of a TUN for each packet, so that bulk traffic does not delay other flows.
 // An eBPF program decides, and the pump tells it which packets have arrived. They share one table of flows.
 //
-// A TCP or UDP flow is judged by the bytes that it has waiting in the link, not by a rate. So the rules fit a
-// link of any speed:
+// A flow is judged by the bytes that it has waiting in the link, not by a rate. So the rules fit a link of any
+// speed. A flow has a pause if all its packets have arrived: the peer has reported those of the bulk queue, and
+// the pump has read those of the latency queue.
 //
 //  1. A flow begins in the latency queue.
-//  2. It moves to the bulk queue when more than bulkBytes have come without a pause. A pause is a moment at
-//     which all its packets have arrived.
-//  3. Bare acknowledgements count as ackBytes each, and make no pause. So those of a download are bulk too.
+//  2. It moves to the bulk queue when more than bulkBytes have come without a pause.
+//  3. A bare acknowledgement counts as ackBytes, and no pause counts between two of them. So those of a download
+//     are bulk too.
 //  4. It moves back at a pause, if it has had at most bulkBytes since the pause before.
 //
-// After step 4 no packet can overtake another. For step 2 the pump must watch [Table.Moves].
+// Step 4 keeps the flow's order, unless a repeated packet arrives in place of its twin. The program distrusts the
+// twins that it sees. For step 2, the pump must watch [Table.Moves].
 //
-// Fragments, and IPv6 packets with options, are bulk. Other protocols, such as ICMP, never are.
+// Fragments, and IPv6 packets with options, are bulk. Other ICMP packets never are.
 package steering
 
 import (
@@ -30,7 +32,8 @@ const (
 	ackBytes  = bulkBytes / 16
 )
 
-// The table has one slot for each hash of a flow. Flows with the same slot count as one.
+// The table has one slot for each hash of a flow. Flows with the same slot count as one. A slot has no lock,
+// because packets that two CPUs send at the same moment have no order.
 const (
 	slotBits  = 12
 	slots     = 1 << slotBits
@@ -38,13 +41,20 @@ const (
 
 	atFlow    = 0  // u32: the whole hash of the last packet's flow
 	atLast    = 4  // u32: the fingerprint of the last packet
-	atArrived = 8  // u32: the fingerprint of the last packet that has arrived; only the pump writes it
+	atArrived = 8  // u32: the fingerprint of the last packet that has arrived
 	atWaiting = 12 // u16: bytes since the last pause, at most bulkBytes + 1
 	atQueue   = 14 // u8: of the last packet
-	atUnsure  = 15 // u8: not 0 if the last fingerprint proves nothing
+	atFlags   = 15 // u8: of the last packet
 
-	// movesSlot follows the flows. It has one u32.
-	movesSlot = slots
+	flagBareAck = 1
+	flagTwin    = 2 // its fingerprint may be that of another packet in the bulk queue
+)
+
+// One more slot follows those of the flows.
+const (
+	commonSlot = slots
+	atMoves    = 0 // u32
+	atWatched  = 4 // u32: not 0 while a pump keeps the flows in order
 )
 
 // Table is the pump's view of the flows of one TUN. Several goroutines may use it.
@@ -57,7 +67,7 @@ func Load() (*ebpf.Program, *Table, error) {
 		Type:       ebpf.Array,
 		KeySize:    4,
 		ValueSize:  slotBytes,
-		MaxEntries: movesSlot + 1,
+		MaxEntries: commonSlot + 1,
 		Flags:      unix.BPF_F_MMAPABLE,
 	})
 	if err != nil {
@@ -81,17 +91,26 @@ func Load() (*ebpf.Program, *Table, error) {
 }
 
 // Arrived tells the program that a packet no longer waits, nor any earlier one of its flow.
-func (t *Table) Arrived(r Receipt) {
+func (t *Table) Arrived(r Receipt) { t.store(r.slot, atArrived, r.fingerprint) }
+
+// Watch tells the program that a pump calls Arrived and Moves, until it calls the result. At other times all TCP
+// is bulk, because a move could change a flow's order.
+func (t *Table) Watch() (end func()) {
+	t.store(commonSlot, atWatched, 1)
+	return func() { t.store(commonSlot, atWatched, 0) }
+}
+
+func (t *Table) store(slot, at, value uint32) {
 	var b [4]byte
-	binary.NativeEndian.PutUint32(b[:], r.fingerprint)
-	_, _ = t.memory.WriteAt(b[:], int64(r.slot)*slotBytes+atArrived) // each slot lies within the memory
+	binary.NativeEndian.PutUint32(b[:], value)
+	_, _ = t.memory.WriteAt(b[:], int64(slot*slotBytes+at)) // each slot lies within the memory
 }
 
 // Moves returns how often a flow has moved to the bulk queue. The program counts a move before its packet is in
 // that queue. The packet must not reach the peer before those that the latency queue has got until then.
 func (t *Table) Moves() uint32 {
 	var b [4]byte
-	_, _ = t.memory.ReadAt(b[:], movesSlot*slotBytes) // it lies within the memory
+	_, _ = t.memory.ReadAt(b[:], commonSlot*slotBytes+atMoves) // it lies within the memory
 	return binary.NativeEndian.Uint32(b[:])
 }
 
