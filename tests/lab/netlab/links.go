@@ -99,6 +99,20 @@ func (e End) raise() error {
 	return netlink.LinkSetUp(link)
 }
 
+// LinkCounters returns the kernel's counters of a link in the namespace (nil: the host).
+func (n *Namespace) LinkCounters(t testing.TB, name string) *netlink.LinkStatistics {
+	t.Helper()
+	var link netlink.Link
+	err := n.within(func() (err error) {
+		link, err = netlink.LinkByName(name)
+		return err
+	})
+	if err != nil {
+		t.Fatalf("look up link %s: %v", name, err)
+	}
+	return link.Attrs().Statistics
+}
+
 // Route is a route. The kernel chooses the empty fields.
 type Route struct{ To, Via, Link, Src string }
 

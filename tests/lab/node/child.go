@@ -7,6 +7,9 @@ import (
 	"os/exec"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
+	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/process"
@@ -127,6 +130,30 @@ func (c *Child) WaitLink(t testing.TB) {
 		_, err := c.Try("ping", "-c1", "-W1", c.Endpoint.Gateway.String())
 		return err
 	})
+}
+
+// WithAgentPaused calls do while no thread of the agent runs. The child's packets wait in its TUN meanwhile.
+func (c *Child) WithAgentPaused(t testing.TB, do func()) {
+	t.Helper()
+	c.Agent.Signal(unix.SIGSTOP)
+	defer c.Agent.Signal(unix.SIGCONT)
+	var err error = unix.EINTR
+	for errors.Is(err, unix.EINTR) {
+		err = unix.Waitid(unix.P_PID, c.Agent.Process.Pid, new(unix.Siginfo), unix.WSTOPPED|unix.WEXITED|unix.WNOWAIT, nil)
+	}
+	netlab.Must(t, err)
+	do()
+}
+
+// ShimCounters asks the running shim for its counters. mknetd gets them only later.
+func (c *Child) ShimCounters(t testing.TB) api.Counters {
+	t.Helper()
+	var all []struct{ Counters api.Counters }
+	out := netlab.Run(t, c.n.Shim, "stats", "-o", "json", "--endpoint", c.Endpoint.Generation.String())
+	if err := json.Unmarshal([]byte(out), &all); err != nil || len(all) != 1 {
+		t.Fatalf("mk-shim stats: %v\n%s", err, out)
+	}
+	return all[0].Counters
 }
 
 // AgentLog returns the log file of all agents of this child.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"errors"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -49,53 +50,125 @@ func setOffloads(t *testing.T, n *node.Node, value string) {
 	n.Internet.Run(t, "ethtool", append([]string{"-K", "inet0"}, args...)...)
 }
 
-// Large transfers in both directions arrive unchanged with both offload settings, and no
-// receiver counts a bad checksum.
-func testBulkTransfersKeepTheirHash(t *testing.T, n *node.Node) {
+// Transfers arrive unchanged in large and in small packets, and no receiver counts a bad checksum.
+func TestTransfersKeepTheirHash(t *testing.T) {
+	n := node.NewDual(t)
 	pod := netlab.New(t)
-	ep := n.Add(t, "c1", pod, "eth0")
-	child := n.Boot(t, ep, "g1")
-	size := loadBytes(t)
+	l := link{internet: n.Internet, pod: pod, child: n.Boot(t, n.Add(t, "c1", pod, "eth0"), "g1")}
 	for _, mode := range offloadModes {
 		t.Run(mode.name, func(t *testing.T) {
 			setOffloads(t, n, mode.value)
-			for _, way := range []struct {
-				name string
-				up   bool
-			}{{"from the child", true}, {"to the child", false}} {
-				begin := time.Now()
-				sent, got, err := transfer(t, n.Internet, child.Namespace, size, way.up)
-				if err != nil {
-					t.Fatalf("%s: %v", way.name, err)
-				}
-				if !bytes.Equal(sent, got) {
-					t.Errorf("%s: %d bytes arrived as others", way.name, size)
-				}
-				took := time.Since(begin)
-				t.Logf("%s: %d MiB in %s, %.2f Gbit/s", way.name, size>>20, took.Round(time.Millisecond), float64(size)*8/1e9/took.Seconds())
-			}
-			noBadChecksums(t, n.Internet, child.Namespace)
+			t.Run("large packets", func(t *testing.T) { netlab.EachFamily(t, l.largePackets) })
+			t.Run("small packets", func(t *testing.T) { netlab.EachFamily(t, l.smallPackets) })
+			noBadChecksums(t, n.Internet, l.child.Namespace)
+			l.shimCountsAsItsTun(t)
 		})
 	}
 }
 
+// link is a child's path to the internet. The host's TUN is eth0 in pod.
+type link struct {
+	internet, pod *netlab.Namespace
+	child         *node.Child
+}
+
+func (l link) largePackets(t *testing.T, f netlab.Family) {
+	l.limitSegments(t, "65535") // the kernel's default
+	size := loadBytes(t) / int64(len(netlab.Families))
+	l.keepsHash(t, f, size, true)
+	l.keepsHash(t, f, size, false)
+}
+
+// smallPackets also checks that the pump has joined some. Otherwise the hashes would say nothing about joining.
+func (l link) smallPackets(t *testing.T, f netlab.Family) {
+	const latePackets = 20 // the last ACKs and FINs may still be on their way
+	l.limitSegments(t, "1")
+	size := loadBytes(t) / 8
+	fewestSegments := uint64(size) / uint64(l.child.Endpoint.MTUBytes)
+	for _, up := range []bool{true, false} {
+		readBefore, writtenBefore := l.pumped(t, up)
+		l.keepsHash(t, f, size, up)
+		read, written := l.pumped(t, up)
+		read -= readBefore
+		written -= writtenBefore
+		t.Logf("%s: the pump has read %d packets, and written %d", direction(up), read, written)
+		if read < fewestSegments || written+latePackets >= read {
+			t.Errorf("%s: want at least %d packets read, and some of them joined", direction(up), fewestSegments)
+		}
+	}
+}
+
+// limitSegments sets the most segments in a packet of a new connection, at both of its ends.
+func (l link) limitSegments(t *testing.T, most string) {
+	t.Helper()
+	l.child.Run(t, "ip", "link", "set", "mkn0", "gso_max_segs", most)
+	l.internet.Run(t, "ip", "link", "set", "inet0", "gso_max_segs", most)
+}
+
+// pumped returns how many packets the pump has read from one TUN, and written to the other.
+func (l link) pumped(t *testing.T, up bool) (read, written uint64) {
+	t.Helper()
+	host := l.pod.LinkCounters(t, "eth0")
+	child := l.child.LinkCounters(t, "mkn0")
+	if up {
+		return child.TxPackets, host.RxPackets
+	}
+	return host.TxPackets, child.RxPackets
+}
+
+// shimCountsAsItsTun compares the counters of packets from the child. The shim counts a packet after it has written it.
+func (l link) shimCountsAsItsTun(t *testing.T) {
+	t.Helper()
+	netlab.Eventually(t, node.Patience, func() error {
+		shim := l.child.ShimCounters(t)
+		tun := l.pod.LinkCounters(t, "eth0")
+		if shim.RxPackets != tun.RxPackets || shim.RxBytes != tun.RxBytes {
+			return fmt.Errorf("the shim counts %d packets and %d bytes from the child, but its TUN %d and %d",
+				shim.RxPackets, shim.RxBytes, tun.RxPackets, tun.RxBytes)
+		}
+		return nil
+	})
+}
+
+func (l link) keepsHash(t *testing.T, f netlab.Family, size int64, up bool) {
+	t.Helper()
+	begin := time.Now()
+	sent, got, err := l.transfer(t, f, size, up)
+	if err != nil {
+		t.Fatalf("%s: %v", direction(up), err)
+	}
+	if !bytes.Equal(sent, got) {
+		t.Errorf("%s: %d bytes arrived as others", direction(up), size)
+	}
+	took := time.Since(begin)
+	t.Logf("%s: %d MiB in %s, %.2f Gbit/s",
+		direction(up), size>>20, took.Round(time.Millisecond), float64(size)*8/1e9/took.Seconds())
+}
+
+func direction(up bool) string {
+	if up {
+		return "from the child"
+	}
+	return "to the child"
+}
+
 // transfer sends size bytes over a TCP connection that the child opens. It returns the
 // hashes of the sent and of the received bytes.
-func transfer(t *testing.T, internet, child *netlab.Namespace, size int64, up bool) (sent, got []byte, err error) {
+func (l link) transfer(t *testing.T, f netlab.Family, size int64, up bool) (sent, got []byte, err error) {
 	t.Helper()
-	var l net.Listener
-	internet.Do(t, func() { l, err = net.Listen("tcp4", netlab.InternetAddr+":0") })
+	var listener net.Listener
+	l.internet.Do(t, func() { listener, err = net.Listen("tcp", netlab.At(f.Internet, 0)) })
 	if err != nil {
 		return nil, nil, err
 	}
-	defer l.Close()
+	defer listener.Close()
 	type end struct {
 		sum []byte
 		err error
 	}
 	far := make(chan end, 1)
 	go func() {
-		conn, err := l.Accept()
+		conn, err := listener.Accept()
 		if err != nil {
 			far <- end{nil, err}
 			return
@@ -104,13 +177,13 @@ func transfer(t *testing.T, internet, child *netlab.Namespace, size int64, up bo
 		far <- end{sum, err}
 	}()
 	var conn net.Conn
-	child.Do(t, func() { conn, err = net.DialTimeout("tcp4", l.Addr().String(), node.Patience) })
+	l.child.Do(t, func() { conn, err = net.DialTimeout("tcp", listener.Addr().String(), node.Patience) })
 	if err != nil {
 		return nil, nil, err
 	}
 	near, err := half(conn, size, up)
 	if err != nil {
-		_ = l.Close() // the other end closes with the connection
+		_ = listener.Close() // the other end closes with the connection
 	}
 	other := <-far
 	if err := errors.Join(err, other.err); err != nil {

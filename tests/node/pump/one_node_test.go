@@ -8,7 +8,6 @@ import (
 
 func TestOnOneNode(t *testing.T) {
 	node.New(t).Share(t,
-		testBulkTransfersKeepTheirHash,
 		testSegmentedDatagramsKeepTheirBoundaries,
 		testAgentAndShimRestart,
 		testNextSessionReconfigures,
