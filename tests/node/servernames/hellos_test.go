@@ -72,6 +72,7 @@ func TestServerNames(t *testing.T) {
 	t.Run("audit", func(t *testing.T) { netlab.EachFamily(t, l.audit) })
 	t.Run("documents", l.documents)
 	t.Run("modes", l.modes)
+	t.Run("joined segments", func(t *testing.T) { netlab.EachFamily(t, l.joinedSegments) })
 	t.Run("kill", l.kill)
 }
 

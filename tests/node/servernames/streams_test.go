@@ -63,12 +63,18 @@ func (l *lab) evenStreams(t *testing.T, f netlab.Family) {
 // awaitACK returns when the peer has acknowledged every byte.
 func awaitACK(t *testing.T, conn net.Conn) {
 	t.Helper()
+	awaitEmpty(t, conn, unix.SIOCOUTQ)
+}
+
+// awaitEmpty returns when a socket has no bytes that are unacknowledged (SIOCOUTQ), or unsent (SIOCOUTQNSD).
+func awaitEmpty(t *testing.T, conn net.Conn, queue uint) {
+	t.Helper()
 	raw, err := conn.(*net.TCPConn).SyscallConn()
 	netlab.Must(t, err)
 	for open, end := 1, time.Now().Add(node.Patience); open > 0; time.Sleep(time.Millisecond) {
-		netlab.Must(t, raw.Control(func(fd uintptr) { open, err = unix.IoctlGetInt(int(fd), unix.SIOCOUTQ) }))
+		netlab.Must(t, raw.Control(func(fd uintptr) { open, err = unix.IoctlGetInt(int(fd), queue) }))
 		if err != nil || time.Now().After(end) {
-			t.Fatalf("%d bytes are not acknowledged: %v", open, err)
+			t.Fatalf("%d bytes still wait in the socket: %v", open, err)
 		}
 	}
 }

@@ -1,0 +1,117 @@
+package servernames
+
+import (
+	"bytes"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/node"
+	"mknet/tests/lab/sites"
+)
+
+// segmentBytes is small, but a hello still fits into TCP's initial window of ten segments.
+const segmentBytes = 300
+
+// joiningChild is a child whose agent must join the segments of each hello.
+type joiningChild struct {
+	*node.Child
+	family netlab.Family
+	joins  uint64 // segments that the agent must have appended to others
+}
+
+// The pump joins the segments of a hello that wait in the child's TUN. The check must see the name in any of them.
+func (l *lab) joinedSegments(t *testing.T, f netlab.Family) {
+	w := l.AddWorkload(t, "multikernel", f.Pick("joined4", "joined6"), nil)
+	child := &joiningChild{Child: l.Boot(t, w.Endpoint, "1"), family: f}
+	w.Namespace = child.Namespace
+	l.Allow(t, w, "deny", sites.Rule("tls", "ok.test"))
+	sites.Resolve(t, w, "ok.test")
+	w.Run(t, "ip", "link", "set", "mkn0", "gso_max_segs", "1")
+	w.Run(t, "sysctl", "-w", "net.ipv4.tcp_timestamps=0") // segments with different timestamps stay apart
+	limitMSS(t, l.raw, segmentBytes)
+	defer limitMSS(t, l.raw, 0)
+
+	for _, c := range []struct {
+		name   string
+		nameAt int
+	}{
+		{"name in the first segment", segmentBytes - 50},
+		{"name across two segments", 2*segmentBytes - 3},
+		{"name in a later segment", 5*segmentBytes + 10},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			client, server := sites.Connect(t, w, sites.Address(f, ""), l.raw)
+			child.sendJoined(t, client, helloWithNameAt("other.test", c.nameAt))
+			got, err := io.ReadAll(server)
+			if len(got) > c.nameAt || !errors.Is(err, unix.ECONNRESET) {
+				t.Errorf("the server has got %d bytes and %v; want a reset before byte %d", len(got), err, c.nameAt)
+			}
+			wantRecord(t, l.CDN, w, client, "deny other.test not-listed")
+
+			client, server = sites.Connect(t, w, sites.Address(f, ""), l.raw)
+			hello := helloWithNameAt("ok.test", c.nameAt)
+			child.sendJoined(t, client, hello)
+			got = make([]byte, len(hello))
+			if n, err := io.ReadFull(server, got); err != nil || !bytes.Equal(got, hello) {
+				t.Fatalf("%d of %d bytes of the allowed hello have arrived: %v", n, len(hello), err)
+			}
+			sites.Carry(t, server, client, sites.ServerHello)
+			goesOn(t, client, server)
+		})
+	}
+}
+
+// limitMSS sets the segment size that a listener announces to new clients. 0 is the kernel's choice.
+func limitMSS(t *testing.T, l net.Listener, mssBytes int) {
+	t.Helper()
+	raw, err := l.(*net.TCPListener).SyscallConn()
+	netlab.Must(t, err)
+	netlab.Must(t, raw.Control(func(fd uintptr) {
+		err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG, mssBytes)
+	}))
+	netlab.Must(t, err)
+}
+
+// helloWithNameAt returns a hello whose server name begins at this offset of the stream.
+func helloWithNameAt(name string, offset int) []byte {
+	hello := sites.Hello(name, tls.X25519)
+	return sites.Padded(hello, offset-bytes.Index(sites.Padded(hello, 0), []byte(name)))
+}
+
+// headerBytes is the size of the IP and TCP headers, without options.
+func (c *joiningChild) headerBytes() uint64 {
+	if c.family == netlab.IPv6 {
+		return 40 + 20
+	}
+	return 20 + 20
+}
+
+// sendJoined makes all segments of a hello wait in the TUN, and returns when the shim has got them as one packet.
+func (c *joiningChild) sendJoined(t *testing.T, client net.Conn, hello []byte) {
+	t.Helper()
+	c.WithAgentPaused(t, func() {
+		_, err := client.Write(hello)
+		netlab.Must(t, err)
+		awaitEmpty(t, client, unix.SIOCOUTQNSD)
+	})
+	c.joins += uint64(len(hello)-1) / segmentBytes
+	// A packet on its way is missing at the shim too, but a joined one lacks only its headers.
+	netlab.Eventually(t, node.Patience, func() error {
+		tun := c.LinkCounters(t, "mkn0")
+		shim := c.ShimCounters(t)
+		savedPackets := tun.TxPackets - shim.RxPackets
+		savedBytes := tun.TxBytes - shim.RxBytes
+		if savedPackets < c.joins || savedBytes != savedPackets*c.headerBytes() {
+			return fmt.Errorf("the shim has got %d packets and %d bytes less than the child has sent; want %d joins",
+				savedPackets, savedBytes, c.joins)
+		}
+		return nil
+	})
+}
