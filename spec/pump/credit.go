@@ -137,10 +137,15 @@ func (r *Receiver) open() (bytes, frames uint64) {
 	return r.got.bytes - r.told.bytes, r.got.frames - r.told.frames
 }
 
-// Due returns the next report after a quarter of the window. Fewer reports would stop a
-// sender that needs room for a largest frame, and more would cost writes.
+// reportFrames makes reports frequent enough on a lane that has only acknowledgements. A flow leaves the bulk lane
+// only after a report.
+const reportFrames = 64
+
+// Due returns the next report after a quarter of the window, or after 64 frames. Fewer reports
+// would stop a sender that needs room for a largest frame, and more would cost writes.
 func (r *Receiver) Due() (Credit, bool) {
-	if bytes, frames := r.open(); bytes < uint64(r.window.Bytes)/4 && frames < uint64(r.window.Messages)/4 {
+	bytes, frames := r.open()
+	if bytes < uint64(r.window.Bytes)/4 && frames < min(uint64(r.window.Messages)/4, reportFrames) {
 		return Credit{}, false
 	}
 	r.told = r.got

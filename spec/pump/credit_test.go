@@ -103,6 +103,15 @@ func TestReportIsDueAfterAQuarter(t *testing.T) {
 	}
 }
 
+func TestReportIsDueAfter64Frames(t *testing.T) {
+	r := NewReceiver(0, BulkWindow)
+	for frame := 1; frame <= 200; frame++ {
+		equal(t, "receive", r.Receive(67), nil)
+		_, due := r.Due()
+		equal(t, "due", due, frame%64 == 0)
+	}
+}
+
 func TestReportMayComeTwice(t *testing.T) {
 	s := NewSender(LatencyWindow)
 	s.Spend(1000, 2)
