@@ -27,7 +27,8 @@ func FuzzAdd(f *testing.F) {
 		f.Add(uint16(0xffff), bytes.Repeat([]byte{0xfe, 0x01, 0x80}, n))
 	}
 	f.Fuzz(func(t *testing.T, earlier uint16, b []byte) {
-		if got, want := Add(earlier, b), slowAdd(earlier, b); got != want {
+		want := slowAdd(earlier, b)
+		if got := Add(earlier, b); got != want {
 			t.Errorf("%04x and %x: got %04x, want %04x", earlier, b, got, want)
 		}
 	})

@@ -178,9 +178,12 @@ func TestBadChecksumsStayBad(t *testing.T) {
 // streamOf turns choices into a TCP stream. Each three bytes are a packet: its oddity, a value for that, and its size.
 func streamOf(ipv6 bool, choices []byte) (packets [][]byte) {
 	usual := firstSegment(ipv6, 0)
-	segmentBytes, total := 200, 0
+	segmentBytes := 200
+	total := 0
 	for ; len(choices) >= 3 && total < wire.BatchBytes/2; choices = choices[3:] {
-		oddity, value, size := choices[0]%32, choices[1], int(choices[2])
+		oddity := choices[0] % 32
+		value := choices[1]
+		size := int(choices[2])
 		payloadBytes := segmentBytes * (1 + size%4)
 		if size > 240 {
 			payloadBytes = 1 + size*int(value)%payloadBytes

@@ -216,7 +216,8 @@ func FuzzCoalesce(f *testing.F) {
 				}
 			}))
 		}
-		b, check := batchOf(wire.AllOffloads, packets), wire.Check{MTUBytes: 1400}
+		b := batchOf(wire.AllOffloads, packets)
+		check := wire.Check{MTUBytes: 1400}
 		next := 0
 		for _, p := range bodies(t, b) {
 			whole := next < len(packets) && bytes.Equal(p, packets[next])

@@ -72,7 +72,8 @@ func (p tcpPacket) next(payload []byte) tcpPacket {
 
 // resum gives a packet with a virtio-net header correct checksums.
 func resum(p []byte, ipBytes int, protocol byte) {
-	ip, body := p[10:10+ipBytes], p[10+ipBytes:]
+	ip := p[10 : 10+ipBytes]
+	body := p[10+ipBytes:]
 	addresses := ip[8:]
 	if ipBytes == 20 {
 		addresses = ip[12:]
@@ -93,7 +94,8 @@ func resum(p []byte, ipBytes int, protocol byte) {
 // onTheWire returns the IP packets that a NIC without offloads sends for a packet from the TUN. Like the kernel
 // it completes checksums from their unfinished value, so a bad one stays bad (tcp_gso_segment).
 func onTheWire(p []byte) (all [][]byte) {
-	h, ip := wire.ParseVnet(p), bytes.Clone(p[10:])
+	h := wire.ParseVnet(p)
+	ip := bytes.Clone(p[10:])
 	start := int(h.CsumStart)
 	complete := func(ip []byte) []byte {
 		copy(ip[start+int(h.CsumOffset):], be16(int(^folded(ip[start:]))))

@@ -49,9 +49,11 @@ func expect(t *testing.T, when string, want setting) {
 
 func TestPriorityIsRaisedWhileAnyLinkIsBusy(t *testing.T) {
 	begin(t, usual)
-	lowerFirst, lowerSecond := Raise(), Raise()
+	lowerFirst := Raise()
+	lowerSecond := Raise()
 	expect(t, "two links", raised)
-	started, end := make(chan struct{}), make(chan struct{})
+	started := make(chan struct{})
+	end := make(chan struct{})
 	defer close(end)
 	for range 20 { // some of them need a new thread
 		go func() {

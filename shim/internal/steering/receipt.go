@@ -33,7 +33,8 @@ func ReceiptOf(ip []byte) (Receipt, bool) {
 	}
 	word := binary.BigEndian.Uint32
 	var ports uint32
-	first, second := word(ip[len(ip)-8:]), word(ip[len(ip)-4:])
+	first := word(ip[len(ip)-8:])
+	second := word(ip[len(ip)-4:])
 	switch {
 	case protocol == unix.IPPROTO_TCP && len(body) >= 20:
 		ports = word(body)

@@ -154,7 +154,8 @@ func (k kernel) play(s *sender, script string) (queues string) {
 
 func TestRules(t *testing.T) {
 	n := strings.Repeat
-	busy, moved := n("k", 33), n("L", 32)+"B"
+	busy := n("k", 33)
+	moved := n("L", 32) + "B"
 	for _, tt := range []struct {
 		name, script, want string
 		moves              uint32
@@ -194,7 +195,8 @@ func TestRules(t *testing.T) {
 
 func TestOnlyABareAcknowledgementCostsMore(t *testing.T) {
 	for flags := range 256 {
-		k, s := load(t), senders[0]
+		k := load(t)
+		s := senders[0]
 		k.play(&s, strings.Repeat("k", 31))
 		p := s.packet(20 + 32)
 		copy(p[20+12:], []byte{8 << 4, byte(flags)})
@@ -219,7 +221,8 @@ func neighbour(s sender) sender {
 func TestFlowsOfOneSlot(t *testing.T) {
 	busy := strings.Repeat("k", 33)
 	for _, s := range senders {
-		k, other := load(t), neighbour(s)
+		k := load(t)
+		other := neighbour(s)
 		k.play(&s, busy)
 		if got := k.play(&other, "k"); got != "B" {
 			t.Errorf("%s: the slot has moved although a packet waits", s)
