@@ -21,6 +21,8 @@ const scatter = 0x61c88647
 
 func mix(hash, word uint32) uint32 { return (hash + word) * scatter }
 
+func word(b []byte) uint32 { return binary.BigEndian.Uint32(b) }
+
 // ReceiptOf returns the receipt of an IP packet, as the program calculates it. It returns false for a packet
 // without one, such as a fragment.
 //
@@ -31,7 +33,6 @@ func ReceiptOf(ip []byte) (Receipt, bool) {
 	if !ok {
 		return Receipt{}, false
 	}
-	word := binary.BigEndian.Uint32
 	var ports uint32
 	first := word(ip[len(ip)-8:])
 	second := word(ip[len(ip)-4:])
