@@ -123,7 +123,7 @@ func requestsPass(t *testing.T, from int, f netlab.Family) {
 	onceBusy, onceBusyPeer := connectTCP(t, source, target, address, 443)
 	download, downloadPeer := connectTCP(t, source, target, address, 80)
 	pass(t, onceBusy, onceBusyPeer, 4<<20)
-	for range 4 { // the first small packet still waits, and so does one after a retransmission
+	for range 4 { // a packet after a retransmission still waits
 		pass(t, onceBusy, onceBusyPeer, 100)
 		pass(t, download, downloadPeer, 2<<20) // it brings the reports
 	}

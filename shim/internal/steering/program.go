@@ -197,8 +197,14 @@ func chooseQueue() asm.Instructions {
 		asm.JSet.Reg(scratch, flags, "count"), // two bare acknowledgements
 		asm.LoadMem(scratch, slot, atArrived, asm.Word),
 		asm.JNE.Reg(scratch, last, "count"),
+
+		// Does the flow go on with a transfer?
 		asm.LoadMem(scratch, slot, atFlow, asm.Word),
-		asm.JNE.Reg(scratch, flow, "sparse"), // a large burst before it was that of another flow
+		asm.JNE.Reg(scratch, flow, "sparse"),
+		asm.LoadMem(scratch, slot, atFlags, asm.Byte),
+		asm.JSet.Imm(scratch, flagBareAck, "sparse"),
+		asm.LoadMem(scratch, skb, skbLength, asm.Word),
+		asm.JLT.Imm(scratch, fullBytes, "sparse"),
 		asm.JGT.Imm(waiting, bulkBytes, "pause"),
 		asm.Mov.Imm(queue, pump.LaneLatency).WithSymbol("sparse"),
 		// One receipt counts once, or a flood of twins would always have a pause.

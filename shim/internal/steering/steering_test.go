@@ -119,9 +119,10 @@ var tunnels = []sender{{protocol: unix.IPPROTO_ESP}, {protocol: unix.IPPROTO_GRE
 
 // play runs a script, and returns the queue of each packet:
 //
-//	k  a packet of 1 KiB       +  of a byte more           s  the same packet again
-//	f  a first fragment        g  a later one              a  a bare acknowledgement
-//	.  the last packet arrives   ,  the one before it arrives   r  that one again
+//	k  a packet of 2 KiB          +  of a byte more              m  of 1,199 bytes    M  of 1,200
+//	f  a first fragment           g  a later one                 a  a bare acknowledgement
+//	s  the last packet again      r  the one before it again
+//	.  the last packet arrives    ,  the one before it arrives
 func (k kernel) play(s *sender, script string) (queues string) {
 	var sent [][]byte
 	for _, step := range script {
@@ -134,9 +135,13 @@ func (k kernel) play(s *sender, script string) (queues string) {
 			k.arrive(sent[len(sent)-2])
 			continue
 		case 'k':
-			p = s.packet(1024)
+			p = s.packet(2048)
 		case '+':
-			p = s.packet(1025)
+			p = s.packet(2049)
+		case 'm':
+			p = s.packet(1199)
+		case 'M':
+			p = s.packet(1200)
 		case 's':
 			p = sent[len(sent)-1]
 		case 'r':
@@ -154,32 +159,35 @@ func (k kernel) play(s *sender, script string) (queues string) {
 
 func TestRules(t *testing.T) {
 	n := strings.Repeat
-	busy := n("k", 33)
-	moved := n("L", 32) + "B"
+	busy := n("k", 17)
+	moved := n("L", 16) + "B"
 	for _, tt := range []struct {
 		name, script, want string
 		moves              uint32
 		onlyTCP, noTCP     bool
 	}{
-		{name: "32 KiB may wait", script: n("k", 32), want: n("L", 32)},
-		{name: "a byte more", script: n("k", 31) + "+k", want: n("L", 31) + "BB", moves: 1},
+		{name: "32 KiB may wait", script: n("k", 16), want: n("L", 16)},
+		{name: "a byte more", script: n("k", 15) + "+k", want: n("L", 15) + "BB", moves: 1},
 		{name: "any rate, if the link keeps up", script: n("k.", 100), want: n("L", 100)},
-		{name: "a pause begins a new count", script: n("k", 32) + "." + busy, want: n("L", 32) + moved, moves: 1},
+		{name: "a pause begins a new count", script: n("k", 16) + "." + busy, want: n("L", 16) + moved, moves: 1},
+		{name: "back with a small packet", script: busy + ".m", want: moved + "L", moves: 1},
+		{name: "not with a full one", script: busy + ".M", want: moved + "B", moves: 1},
 		{name: "back at the second pause", script: busy + ".k.k.k", want: moved + "BLL", moves: 1},
-		{name: "not while a packet waits", script: busy + ".kk,k,k.k", want: moved + "BBBBL", moves: 1},
-		{name: "not between large bursts", script: n(busy+".", 3), want: moved + n("B", 66), moves: 1},
+		{name: "not while a packet waits", script: busy + "mm,m,m.m", want: moved + "BBBBL", moves: 1},
+		{name: "not between large bursts", script: n(busy+".", 3), want: moved + n("B", 34), moves: 1},
 		{name: "each move counts", script: busy + ".k." + busy, want: moved + "B" + moved, moves: 2},
 		{name: "a dropped packet is forgotten", script: busy + "k.k.k", want: moved + "BBL", moves: 1},
-		{name: "a twin proves nothing", script: busy + ".ks,k.k", want: moved + "BBBL", moves: 1, onlyTCP: true},
-		{name: "nor anything after it", script: busy + ".ks,k.k.k", want: moved + "BBBBB", moves: 1, noTCP: true},
+		{name: "a twin proves nothing", script: busy + ".ks,m.m", want: moved + "BBBL", moves: 1, onlyTCP: true},
+		{name: "nor anything after it", script: busy + ".ks,m.m.m", want: moved + "BBBBB", moves: 1, noTCP: true},
 		{name: "two packets in turn", script: busy + ".kr" + n("r,", 6), want: moved + n("B", 8), moves: 1, noTCP: true},
-		{name: "a flood of twins", script: "k." + n("s", 33), want: "L" + moved, moves: 1},
+		{name: "a flood of twins", script: "k." + n("s", 17), want: "L" + moved, moves: 1},
 		{name: "twins in the latency queue", script: "k." + n("s.", 50), want: n("L", 51)},
-		{name: "no overtaking of fragments", script: "k.fgkk.k.k", want: "LBBBBBL", moves: 1},
-		{name: "acknowledgements of a reply", script: "k." + n("a.", 15) + "k", want: n("L", 17), onlyTCP: true},
+		{name: "no overtaking of fragments", script: "k.fgmm.m", want: "LBBBBL", moves: 1},
+		{name: "acknowledgements of a reply", script: "k." + n("a.", 16) + "k", want: n("L", 18), onlyTCP: true},
 		{name: "one before each request", script: "k." + n("ak.", 50), want: n("L", 101), onlyTCP: true},
-		{name: "that after a busy time", script: busy + ".ak.ak.ak", want: moved + "BBLLLL", moves: 1, onlyTCP: true},
-		{name: "those of a download", script: "k." + n("a.", 17), want: n("L", 17) + "B", moves: 1, onlyTCP: true},
+		{name: "that after a busy time", script: busy + ".ak.ak", want: moved + "LLLL", moves: 1, onlyTCP: true},
+		{name: "those of a download", script: "k." + n("a.", 18), want: "L" + moved + "B", moves: 1, onlyTCP: true},
+		{name: "a request after those", script: "k." + n("a.", 17) + "k", want: "L" + moved + "L", moves: 1, onlyTCP: true},
 	} {
 		for _, s := range slices.Concat(senders, tunnels) {
 			if tcp := s.protocol == unix.IPPROTO_TCP; tt.onlyTCP && !tcp || tt.noTCP && tcp {
@@ -197,7 +205,7 @@ func TestOnlyABareAcknowledgementCostsMore(t *testing.T) {
 	for flags := range 256 {
 		k := load(t)
 		s := senders[0]
-		k.play(&s, strings.Repeat("k", 31))
+		k.play(&s, strings.Repeat("k", 15)+"m")
 		p := s.packet(20 + 32)
 		copy(p[20+12:], []byte{8 << 4, byte(flags)})
 		bare := flags&0x10 != 0 && flags&0x07 == 0
@@ -219,7 +227,7 @@ func neighbour(s sender) sender {
 }
 
 func TestFlowsOfOneSlot(t *testing.T) {
-	busy := strings.Repeat("k", 33)
+	busy := strings.Repeat("k", 17)
 	for _, s := range senders {
 		k := load(t)
 		other := neighbour(s)

@@ -9,7 +9,7 @@
 //  2. It moves to the bulk queue when more than bulkBytes have come without a pause.
 //  3. A bare acknowledgement counts as ackBytes, and no pause counts between two of them. So those of a download
 //     are bulk too.
-//  4. It moves back at a pause, if it has had at most bulkBytes since the pause before.
+//  4. It moves back at a pause, unless it goes on with a transfer: a full packet follows more than bulkBytes.
 //
 // Step 4 keeps the flow's order, unless a repeated packet arrives in place of its twin. The program distrusts the
 // twins that it sees. For step 2, the pump must watch [Table.Moves].
@@ -30,6 +30,8 @@ const (
 	// bulkBytes has room for TCP's first window, a TLS handshake, or the reply to an API call.
 	bulkBytes = 32 << 10
 	ackBytes  = bulkBytes / 16
+	// fullBytes is below the packets of any transfer. Those of QUIC have at least 1,228 bytes.
+	fullBytes = 1200
 )
 
 // The table has one slot for each hash of a flow. Flows with the same slot count as one. A slot has no lock,
