@@ -20,16 +20,37 @@ var errNoSteering = errors.New("the kernel has no steering programs for TUN")
 // bulk, and another flow moves to queue 0 at most once.
 //
 // It returns the queues to use: only the first if the kernel cannot steer. The program
-// stays with the device.
+// stays with the device. Packets that were steered before it are dropped.
 func Steer(queues []*Queue) ([]*Queue, error) {
 	if len(queues) < 2 {
 		return queues, nil
 	}
 	err := queues[0].steer()
-	if !errors.Is(err, errNoSteering) {
+	if errors.Is(err, errNoSteering) {
+		return queues[:1], CloseAll(queues[1:])
+	}
+	if err != nil {
 		return queues, err
 	}
-	return queues[:1], CloseAll(queues[1:])
+	// The program of an earlier process may have filled the queues, and new packets could overtake those.
+	for _, q := range queues {
+		err = errors.Join(err, q.discard())
+	}
+	return queues, err
+}
+
+// discard drops the packets that wait in the queue.
+func (q *Queue) discard() error {
+	const mostPackets = 4096 // a flood must not keep it busy
+	return q.control("discard packets", func(fd int) error {
+		var start [64]byte // the kernel drops the rest of a packet
+		for range mostPackets {
+			if _, err := unix.Read(fd, start[:]); err != nil {
+				break
+			}
+		}
+		return nil
+	})
 }
 
 func (q *Queue) steer() error {

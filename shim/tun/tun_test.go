@@ -328,3 +328,30 @@ func steers(t *testing.T, f netlab.Family) {
 		}
 	}
 }
+
+// After a restart, the new program knows nothing about the packets that the old one has put into the queues.
+func TestSteerDropsOlderPackets(t *testing.T) {
+	netlab.Clean(t)
+	ns := netlab.New(t)
+	q, err := Steer(attach(t, ns, "eth0", 2, true))
+	netlab.Must(t, err)
+	ns.Run(t, "ip", "addr", "add", "10.9.0.1/30", "dev", "eth0")
+	ns.Run(t, "ip", "link", "set", "eth0", "up")
+	sizes := [pump.MaxLanes]int{pump.LaneBulk: 2000, pump.LaneLatency: 100}
+	for _, size := range sizes {
+		send(t, ns, "10.9.0.2:7", size, 1)
+	}
+	_, err = Steer(q)
+	netlab.Must(t, err)
+	for lane, size := range sizes {
+		send(t, ns, "10.9.0.2:7", size, 2)
+		netlab.Must(t, q[lane].SetDeadline(time.Now().Add(20*time.Second)))
+		for b, n := make([]byte, 2000), 1; b[n-1] != 2; {
+			n, err = q[lane].Read(b)
+			netlab.Must(t, err)
+			if _, protocol := destination(b[pump.VnetHeaderBytes:n]); protocol == unix.IPPROTO_UDP && b[n-1] == 1 {
+				t.Fatalf("queue %d still has an older packet", lane)
+			}
+		}
+	}
+}
