@@ -10,9 +10,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/internal/rawio"
 )
 
 // CongestionControl is that of Client and Server, whatever the machine's default is.
@@ -33,20 +34,18 @@ func bypassScheduler() {
 	signal.Ignore(unix.SIGURG) // the signal of preemption
 }
 
-func (s socket) call(trap uintptr, b []byte) (int, error) {
+// call repeats an interrupted transfer. rawio may block here only because of bypassScheduler.
+func (s socket) call(transfer rawio.Transfer, b []byte) (int, error) {
 	for {
-		n, _, errno := unix.RawSyscall(trap, uintptr(s), uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)))
-		if errno == 0 {
-			return int(n), nil
-		}
-		if errno != unix.EINTR {
-			return 0, errno
+		n, err := transfer(int(s), b)
+		if !errors.Is(err, unix.EINTR) {
+			return n, err
 		}
 	}
 }
 
 func (s socket) Read(b []byte) (int, error) {
-	n, err := s.call(unix.SYS_READ, b)
+	n, err := s.call(rawio.Read, b)
 	if n == 0 && err == nil {
 		return 0, io.EOF
 	}
@@ -56,7 +55,7 @@ func (s socket) Read(b []byte) (int, error) {
 func (s socket) Write(b []byte) (written int, err error) {
 	for written < len(b) && err == nil {
 		var n int
-		n, err = s.call(unix.SYS_WRITE, b[written:])
+		n, err = s.call(rawio.Write, b[written:])
 		written += n
 	}
 	return written, err
