@@ -70,7 +70,8 @@ func (d *Device) open(lanes int, log *slog.Logger) error {
 	}
 	d.index = l.Attrs().Index
 	if made {
-		if err := tunqueue.Configure(d.handle, l); err != nil { // a small kernel may lack CONFIG_NET_SCHED
+		// A small kernel may lack CONFIG_NET_SCHED.
+		if err := tunqueue.Configure(d.handle, l, tunqueue.ForPrograms); err != nil {
 			log.Debug("the device keeps the kernel's queues", "link", d.Name, "err", err)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"mknet/spec/endpoint"
@@ -282,15 +283,42 @@ func TestResolvConfIsAMount(t *testing.T) {
 }
 
 // A qdisc for each of the 256 possible queues would take 3 MiB of the child's memory.
-func TestNewDeviceHasNoQdiscs(t *testing.T) {
+func TestNewDeviceHasOneQdisc(t *testing.T) {
 	netlab.Clean(t)
 	ns := netlab.New(t)
 	d := device(t, ns, "mkn0")
 	configure(t, ns, d, testConfig())
-	expect(t, ns, "ip link show mkn0", "qdisc noqueue", "qlen 1000")
+	expect(t, ns, "ip link show mkn0", "qdisc pfifo ", "qlen 1000")
+	expect(t, ns, "tc qdisc show dev mkn0", "limit 1000p")
 
-	ns.Run(t, "tc", "qdisc", "replace", "dev", "mkn0", "root", "pfifo")
+	ns.Run(t, "tc", "qdisc", "replace", "dev", "mkn0", "root", "bfifo")
 	netlab.Must(t, d.Close())
 	device(t, ns, "mkn0")
-	expect(t, ns, "ip link show mkn0", "qdisc pfifo") // the next agent keeps the owner's choice
+	expect(t, ns, "ip link show mkn0", "qdisc bfifo") // the next agent keeps the owner's choice
+}
+
+// glibc's resolver sets IP_RECVERR, and gives up on a server if a send fails.
+func TestFullQueueFailsNoSender(t *testing.T) {
+	netlab.Clean(t)
+	ns := netlab.New(t)
+	configure(t, ns, device(t, ns, "mkn0"), testConfig()) // nothing reads the queues
+	var fd int
+	var err error
+	ns.Do(t, func() { fd, err = unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0) })
+	netlab.Must(t, err)
+	defer unix.Close(fd)
+	netlab.Must(t, unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_RECVERR, 1))
+
+	gateway := &unix.SockaddrInet4{Addr: testConfig().Gateway.As4(), Port: 9}
+	for sent := range 5000 { // both queues together hold 2,000
+		if err := unix.Sendto(fd, make([]byte, 1200), 0, gateway); err != nil {
+			t.Fatalf("after %d datagrams: %v", sent, err)
+		}
+	}
+	var link netlink.Link
+	ns.Do(t, func() { link, err = netlink.LinkByName("mkn0") })
+	netlab.Must(t, err)
+	if link.Attrs().Statistics.TxDropped == 0 {
+		t.Error("the device dropped nothing, so no queue was full")
+	}
 }

@@ -75,7 +75,7 @@ func testTransfers(t *testing.T, shimDir, agentDir string) {
 			l.child.do("nstat -asz TcpInCsumErrors | tr -s ' '", "TcpInCsumErrors 0 ")
 			l.host.do("ip netns exec internet nstat -asz TcpInCsumErrors | tr -s ' '", "TcpInCsumErrors 0 ")
 			if agentDir != release08 && !sealed { // under emulation, a sealed link may be too slow to count as busy
-				l.child.do("ip link show mkn0", "qdisc noqueue", "qlen 1000")
+				l.child.do("ip link show mkn0", "qdisc pfifo ", "qlen 1000")
 				l.checkPriorities()
 			}
 			_, _, _ = l.child.shell.Run("exit 0", patience) // no reply comes

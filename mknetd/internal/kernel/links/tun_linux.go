@@ -60,7 +60,7 @@ func (o *Object) markTun(s nsHandle, multiQueue bool) error {
 	if !multiQueue {
 		return nil
 	}
-	return tunqueue.Configure(s.route, l)
+	return tunqueue.Configure(s.route, l, tunqueue.ForForwarding)
 }
 
 func checkTun(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
