@@ -24,8 +24,7 @@ type Link struct {
 	Ping   wakeup.Signal // the pump must find out whether the peer lives
 	Report wakeup.Signal // mknetd needs the counters
 
-	// Busy, if not nil, is called when a session with two lanes begins to carry bulk traffic. Its result is called
-	// when that ends.
+	// Busy may be nil. A session with two lanes calls it when bulk traffic begins, and calls end when it stops.
 	Busy func() (end func())
 }
 

@@ -18,7 +18,7 @@ type Qdisc string
 const (
 	// ForForwarding is no qdisc at all. It suits the host's TUN, where no program sends.
 	ForForwarding Qdisc = "noqueue"
-	// ForPrograms keeps the device's drops from the sender. Without a qdisc, a full ring gives ENOBUFS to packet sockets
+	// ForPrograms hides the device's drops from the sender. Without a qdisc, a full ring gives ENOBUFS to packet sockets
 	// and to sockets with IP_RECVERR, such as those of glibc's resolver.
 	ForPrograms Qdisc = "pfifo"
 )

@@ -57,8 +57,8 @@ func (s *segments) hasRoomFor(next *segments) bool {
 		len(s.bytes)-atIP+more <= wire.MaxPacketBytes
 }
 
-// isFollowedBy reports whether a cut would give next its own headers back, apart from an identification without
-// a meaning.
+// isFollowedBy reports whether next would get its own headers back if the joined packet were cut. IPv4's
+// identification may differ if no receiver needs it.
 func (s *segments) isFollowedBy(next *segments) bool {
 	if s.transportAt != next.transportAt || s.payloadAt != next.payloadAt {
 		return false

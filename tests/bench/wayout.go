@@ -16,7 +16,7 @@ import (
 // wayOut names the traffic from a pod through NAT to a server behind the uplink, also for -only.
 const wayOut = "way-out"
 
-// Kinds whose pods have an allow list.
+// The pods of these two kinds have an allow list.
 const listed, olderListed = "mknet-list", "mknet-older-list"
 
 var confinedPodList = []map[string]any{{
@@ -24,7 +24,8 @@ var confinedPodList = []map[string]any{{
 	"list": map[string]any{"entries": []string{netlab.InternetAddr + ":*"}},
 }}
 
-// Measures of the way out. Each is the CPU time of client and server, whose system calls also do the host's work.
+// Each measure is the CPU time of client and server. That includes the host's forwarding and NAT, because the kernel
+// does both inside their system calls.
 const (
 	requestCPU    = "request-cpu"    // of a request and its reply on an open connection
 	connectionCPU = "connection-cpu" // of a connection with one such request

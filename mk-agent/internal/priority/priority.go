@@ -23,7 +23,7 @@ var state struct {
 	raised    bool
 }
 
-// Raise raises the priority of all threads, until each caller has called its result. It does nothing without
+// Raise raises the priority of all threads, until each caller has called lower. It does nothing without
 // CAP_SYS_NICE or /proc, or if the operator has chosen another policy or nice value.
 func Raise() (lower func()) {
 	countLinks(1)

@@ -19,7 +19,7 @@ import (
 // segmentBytes is small, but a hello still fits into TCP's initial window of ten segments.
 const segmentBytes = 300
 
-// joiningChild is a child whose agent must join the segments of each hello.
+// joiningChild sends each hello in segments, and counts how many of them its agent must join.
 type joiningChild struct {
 	*node.Child
 	family netlab.Family
@@ -79,7 +79,7 @@ func limitMSS(t *testing.T, l net.Listener, mssBytes int) {
 	netlab.Must(t, err)
 }
 
-// helloWithNameAt returns a hello whose server name begins at this offset of the stream.
+// helloWithNameAt pads a hello, so that the server name begins at this offset of the stream.
 func helloWithNameAt(name string, offset int) []byte {
 	hello := sites.Hello(name, tls.X25519)
 	return sites.Padded(hello, offset-bytes.Index(sites.Padded(hello, 0), []byte(name)))
