@@ -4,6 +4,7 @@ package compat
 
 import (
 	"encoding/json"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -74,11 +75,19 @@ func TestMigrationOfChildrenOnly(t *testing.T) {
 		n.Start(t)
 	})
 	n.CheckRecords(t)
+	// The old record gets the host's DNS servers a moment later. If today's shim ran before, it would reconnect for them.
+	netlab.Eventually(t, node.Patience, func() error {
+		if len(n.Endpoint(t, child.Endpoint.Generation).DNS.Nameservers) == 0 {
+			return errors.New("the record has no DNS servers")
+		}
+		return nil
+	})
 	flows.Pause(func() { // today's shim takes over the old binding and the old agent
 		child.Shim.Kill()
 		child.StartShim(t)
 	})
 	flows.Stop()
+	netlab.Contains(t, netlab.Run(t, "cat", child.ResolvConf), "nameserver "+netlab.InternetAddr)
 }
 
 // The plugin bandwidth has taken the place of a clsact on a pod's link, so mknetd uses tcx.
