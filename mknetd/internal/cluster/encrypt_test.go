@@ -162,7 +162,7 @@ func TestRequireRepairsAndLeaksNothing(t *testing.T) {
 		"nft flush ruleset; ip route flush proto 110; ip -6 route flush proto 110",
 	} {
 		t.Log(damage)
-		one.daemon.Signal(unix.SIGSTOP)
+		netlab.Must(t, one.daemon.Pause())
 		one.sh(damage + wakeDaemon)
 		sendTo(t, a.ns, b.Addresses()...)
 		sendTo(t, one.ns, b.Addresses()...)

@@ -135,13 +135,8 @@ func (c *Child) WaitLink(t testing.TB) {
 // WithAgentPaused calls do while no thread of the agent runs. The child's packets wait in its TUN meanwhile.
 func (c *Child) WithAgentPaused(t testing.TB, do func()) {
 	t.Helper()
-	c.Agent.Signal(unix.SIGSTOP)
+	netlab.Must(t, c.Agent.Pause())
 	defer c.Agent.Signal(unix.SIGCONT)
-	var err error = unix.EINTR
-	for errors.Is(err, unix.EINTR) {
-		err = unix.Waitid(unix.P_PID, c.Agent.Process.Pid, new(unix.Siginfo), unix.WSTOPPED|unix.WEXITED|unix.WNOWAIT, nil)
-	}
-	netlab.Must(t, err)
 	do()
 }
 

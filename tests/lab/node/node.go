@@ -213,6 +213,12 @@ func (n *Node) Kill(t testing.TB) {
 // Signal sends a signal to mknetd.
 func (n *Node) Signal(s syscall.Signal) { n.daemon.Signal(s) }
 
+// Pause stops mknetd, and waits until none of its threads runs. SIGCONT continues it.
+func (n *Node) Pause(t testing.TB) {
+	t.Helper()
+	netlab.Must(t, n.daemon.Pause())
+}
+
 // WaitDead waits until mknetd ends by itself.
 func (n *Node) WaitDead(t testing.TB) {
 	t.Helper()

@@ -35,7 +35,7 @@ func testProbesFindEveryOpenWay(t *testing.T, n *node.Node) {
 		"ping":         func() error { return netlab.ProbePing(child.Namespace, netlab.InternetAddr) },
 		"ping in IPv6": func() error { return netlab.ProbePing(child.Namespace, netlab.InternetAddr6) },
 	} {
-		child.Shim.Signal(syscall.SIGSTOP)
+		netlab.Must(t, child.Shim.Pause())
 		time.AfterFunc(700*time.Millisecond, func() { child.Shim.Signal(syscall.SIGCONT) })
 		if err := probe(); err != nil {
 			t.Errorf("%s through a pump that pauses: %v", name, err)

@@ -7,6 +7,7 @@ import (
 	"mknet/tests/lab/model"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/process"
 )
 
 func TestKerfCleanup(t *testing.T) {
@@ -49,7 +50,7 @@ func TestKerfCleanup(t *testing.T) {
 	t.Run("the user replaces the kernel during the run", func(t *testing.T) {
 		r := h.create(t).idle().online()
 		parent := supervisor(t, r.vm)
-		netlab.Must(t, syscall.Kill(parent, syscall.SIGSTOP))
+		netlab.Must(t, process.Pause(parent))
 		r.instance.Halt()
 		h.shell(t, "kerf unload "+r.name+"; "+userLoads+r.name+userIdentity)
 		netlab.Must(t, syscall.Kill(parent, syscall.SIGCONT))

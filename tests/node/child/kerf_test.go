@@ -8,6 +8,7 @@ import (
 	"mknet/tests/lab/model"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/process"
 )
 
 func TestKerf(t *testing.T) {
@@ -40,7 +41,7 @@ func TestKerf(t *testing.T) {
 	t.Run("a paused shim, a killed shim and a crash", func(t *testing.T) {
 		r := h.create(t).idle().online()
 		for _, signal := range []syscall.Signal{syscall.SIGCONT, syscall.SIGKILL} {
-			netlab.Must(t, syscall.Kill(r.instance.ShimPID(), syscall.SIGSTOP))
+			netlab.Must(t, process.Pause(r.instance.ShimPID()))
 			netlab.Must(t, syscall.Kill(r.instance.ShimPID(), signal))
 			r.online()
 		}

@@ -9,6 +9,7 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/process"
 	"mknet/tests/lab/suite"
 )
 
@@ -143,7 +144,7 @@ func testHangingChildIsReported(t *testing.T, n *node.Node) {
 	v := newVM(t, n, "web").boot("")
 	ep := v.awaitOnline()
 	agent := v.pid("agent.pid")
-	netlab.Must(t, syscall.Kill(agent, syscall.SIGSTOP))
+	netlab.Must(t, process.Pause(agent))
 	v.await("stderr", "child web is offline: ", 1)
 	netlab.Must(t, syscall.Kill(agent, syscall.SIGCONT))
 	v.await("stderr", "child web is online", 2)

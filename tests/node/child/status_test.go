@@ -17,7 +17,7 @@ func TestInterruptedChildIsNoSuccess(t *testing.T) {
 	v := newVM(t, node.New(t), "web").boot("")
 	v.awaitOnline()
 	parent := supervisor(t, v)
-	v.Signal(syscall.SIGSTOP)
+	netlab.Must(t, v.Pause())
 	netlab.Must(t, syscall.Kill(-v.Cmd.Process.Pid, syscall.SIGINT))
 	launcher := strings.TrimSpace(netlab.Output(t, "ps", "-o", "ppid=", "-p", strconv.Itoa(v.pid("agent.pid"))))
 	netlab.Run(t, "sh", "-c", "kill -INT "+launcher)

@@ -187,8 +187,17 @@ func commandLineOf(pid int) string {
 	return strings.ReplaceAll(string(text), "\x00", " ")
 }
 
-// signalVictim sends a signal to one process of the job.
+// signalVictim sends a signal to one process of the job. After SIGSTOP it waits until that process has stopped.
 func (j *stopJob) signalVictim(victim string, signal syscall.Signal) {
+	j.t.Helper()
+	if signal == syscall.SIGSTOP {
+		netlab.Must(j.t, process.Pause(j.pidOf(victim)))
+		return
+	}
+	netlab.Must(j.t, syscall.Kill(j.pidOf(victim), signal))
+}
+
+func (j *stopJob) pidOf(victim string) int {
 	j.t.Helper()
 	program := map[string]string{
 		"job":           "sh",
@@ -204,12 +213,12 @@ func (j *stopJob) signalVictim(victim string, signal syscall.Signal) {
 	for _, tree := range []map[int]string{j.outside, j.processes} {
 		for pid, line := range tree {
 			if path, _, _ := strings.Cut(line, " "); filepath.Base(path) == program {
-				netlab.Must(j.t, syscall.Kill(pid, signal))
-				return
+				return pid
 			}
 		}
 	}
 	j.t.Fatalf("%s: no %s among %v", j.stopCase, victim, j.processes)
+	return 0
 }
 
 // flood blocks the stream, and lets the job write so many bytes to each output.

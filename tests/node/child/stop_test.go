@@ -74,7 +74,11 @@ func playStopBatch(t *testing.T, n *node.Node, batch []stopCase, forDaemon sysca
 			j.flood(1 << 20)
 		}
 	}
-	n.Signal(forDaemon)
+	if forDaemon == syscall.SIGSTOP {
+		n.Pause(t)
+	} else {
+		n.Signal(forDaemon)
+	}
 	defer n.Signal(syscall.SIGCONT)
 	for _, j := range jobs {
 		if j.fault.victim != "" && forDaemon == 0 {

@@ -40,7 +40,7 @@ func TestCompletion(t *testing.T) {
 	want("top", "--sort d", "denials drops")
 	want("doctor", "--check config,dae", "config,daemon")
 
-	n.Signal(syscall.SIGSTOP)
+	n.Pause(t)
 	want("flows", "", "")
 	n.Signal(syscall.SIGCONT)
 	n.Stop(t)

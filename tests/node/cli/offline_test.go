@@ -186,7 +186,7 @@ func TestDoctorAdvisesToKillOnlyTheProgramShim(t *testing.T) {
 	silent, err := net.Listen("unix", "/run/mk-shim/"+s.ep.Generation.String()+".sock")
 	netlab.Must(t, err)
 	defer silent.Close()
-	child.Shim.Signal(syscall.SIGSTOP)
+	netlab.Must(t, child.Shim.Pause())
 	defer child.Shim.Signal(syscall.SIGCONT)
 	found := childFindings(t, n)
 	netlab.Contains(t, found, ": program -> kill it", ": embedded -> see the runtime's log")

@@ -200,7 +200,7 @@ func TestPausedShimIsKilledWhateverItsFile(t *testing.T) {
 	n.Shim = installed
 	child := n.Boot(t, n.Add(t, "c1", netlab.New(t), "eth0"), "g1")
 	netlab.Run(t, "cp", "--remove-destination", "/bin/true", installed)
-	child.Shim.Signal(unix.SIGSTOP)
+	netlab.Must(t, child.Shim.Pause())
 	defer child.Shim.Kill()
 	netlab.Must(t, n.Client(t).Unbind(t.Context(), child.Endpoint.Generation, api.UnbindRequest{Sandbox: child.Sandbox}))
 	child.Shim.Signal(unix.SIGCONT) // a survivor then ends by itself

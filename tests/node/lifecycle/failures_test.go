@@ -66,7 +66,7 @@ func reboot(t *testing.T) {
 	ep, bound := n.Add(t, "c1", pod, "eth0"), n.Add(t, "c2", netlab.New(t), "eth0")
 	child := n.Boot(t, bound, "g1")
 	n.Kill(t)
-	child.Shim.Signal(unix.SIGSTOP)
+	netlab.Must(t, child.Shim.Pause())
 	defer child.Shim.Kill()
 	pod.Remove(t)
 	saved := n.Dir + "/rules.v4"

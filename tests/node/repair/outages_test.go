@@ -82,7 +82,7 @@ func TestMonitoringSeesOutagesWithoutAReport(t *testing.T) {
 		_, err := n.Client(t).Counters(t.Context(), paused.Endpoint.Generation)
 		return err
 	})
-	paused.Shim.Signal(syscall.SIGSTOP)
+	netlab.Must(t, paused.Shim.Pause())
 	defer paused.Shim.Signal(syscall.SIGCONT)
 	awaitOffline(t, n, 2, 0)
 }

@@ -82,7 +82,7 @@ func testShimEndsWhenItsChildIsTakenAway(t *testing.T, n *node.Node) {
 		}},
 		{"paused", 137, func(t *testing.T, g *guest) *shim {
 			s := startConnected(t, g)
-			s.Signal(syscall.SIGSTOP)
+			netlab.Must(t, s.Pause())
 			t.Cleanup(s.Kill)
 			return s
 		}},
@@ -125,7 +125,7 @@ func TestShimsEndInAPurge(t *testing.T) {
 	n := node.New(t)
 	running := startConnected(t, newGuest(t, n, "running"))
 	paused := startConnected(t, newGuest(t, n, "paused"))
-	paused.Signal(syscall.SIGSTOP)
+	netlab.Must(t, paused.Pause())
 	t.Cleanup(paused.Kill)
 	n.Stop(t)
 	netlab.Run(t, n.Daemon, "purge", "--config", n.Config, "--yes")

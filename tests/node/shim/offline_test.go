@@ -118,7 +118,7 @@ func testTheHostSeesALinkThatTheAgentCannotRepair(t *testing.T, n *node.Node) {
 			g.startShim(t)
 			g.waitOnline(t)
 
-			g.agent.Signal(syscall.SIGSTOP) // or it would repair the damage half way
+			netlab.Must(t, g.agent.Pause()) // or it would repair the damage half way
 			g.Run(t, "sh", "-ec", c.damage)
 			g.agent.Signal(syscall.SIGCONT)
 			found := wantOnTheHost(t, g, "offline", "link", c.reason)

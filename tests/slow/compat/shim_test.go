@@ -19,7 +19,7 @@ func TestShimOfEachReleaseLosesItsChild(t *testing.T) {
 			s := newSite(t, release)
 			s.restart(t, s.today.Daemon)
 			shim := s.child.Shim
-			shim.Signal(syscall.SIGSTOP)
+			netlab.Must(t, shim.Pause())
 			defer shim.Kill()
 			gen := s.child.Endpoint.Generation
 			unbind := func() {

@@ -18,6 +18,7 @@ import (
 	"mknet/spec/fdpass"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	labprocess "mknet/tests/lab/process"
 )
 
 // storyBudget limits all calls of one story. On an idle machine they take a few seconds.
@@ -140,7 +141,7 @@ func (s *caller) run(t *testing.T) error {
 	if err := s.attachShim(ctx, t, c, second.Generation, sandbox); err != nil {
 		return err
 	}
-	netlab.Must(t, s.shim.cmd.Process.Signal(syscall.SIGSTOP))
+	netlab.Must(t, labprocess.Pause(s.shim.cmd.Process.Pid))
 	if err := c.Unbind(ctx, second.Generation, api.UnbindRequest{Sandbox: sandbox}); err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"mknet/tests/lab/model"
+	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 )
 
@@ -69,7 +70,7 @@ func failedSends(t *testing.T, l *lab) {
 	}
 	c := l.add(t, 1)
 	c.startAgent()
-	c.agent.Signal(syscall.SIGSTOP)
+	netlab.Must(t, c.agent.Pause())
 	hello := once(c.Kernel, ofHandshake('M'), func(m model.Message) []model.Message { return []model.Message{m} })
 	c.startShim("--keepalive=1m")
 	wait(t, "the shim sends its hello", hello)
