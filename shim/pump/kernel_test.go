@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -18,6 +19,7 @@ import (
 
 	"mknet/shim/tun"
 	"mknet/spec/api"
+	"mknet/spec/fdpass"
 	wire "mknet/spec/pump"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/suite"
@@ -86,6 +88,15 @@ func newLink(t *testing.T, options ...linkOption) *link {
 	return l
 }
 
+// config has the offloads that this kernel offers, and the counters of an end: 0 primary, 1 child.
+func (l *link) config(end int) Config {
+	cfg := config()
+	cfg.LocalOffloads = l.offloads[end]
+	cfg.PeerOffloads = l.offloads[1-end]
+	cfg.Counters = l.counters[end]
+	return cfg
+}
+
 // begin starts a session on the queues.
 func (l *link) begin(t *testing.T) {
 	t.Helper()
@@ -109,8 +120,7 @@ func (l *link) begin(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	l.stop = cancel
 	for i := range l.runs {
-		cfg := config()
-		cfg.LocalOffloads, cfg.PeerOffloads, cfg.Counters = l.offloads[i], l.offloads[1-i], l.counters[i]
+		cfg := l.config(i)
 		cfg.AllowedSource6 = netlab.IPv6.Anywhere()
 		if i == 0 {
 			cfg.AllowedSource, cfg.AllowedSource6 = netip.MustParseAddr(childIP), netip.MustParsePrefix(childIP6+"/128")
@@ -300,6 +310,29 @@ func udp(t *testing.T, from, to *netlab.Namespace, addr string) (sender, receive
 	return sender, receiver
 }
 
+// sendSegments sends datagrams of one size with UDP_SEGMENT. Linux 6.1 refuses that on a device without checksum
+// offload, so there it sends them one by one.
+func (l *link) sendSegments(t *testing.T, sender *net.UDPConn, all []byte, size int) {
+	t.Helper()
+	cutAt := func(size int) error {
+		return fdpass.Control(sender, func(fd int) error {
+			return unix.SetsockoptInt(fd, unix.SOL_UDP, unix.UDP_SEGMENT, size)
+		})
+	}
+	netlab.Must(t, cutAt(size))
+	_, err := sender.Write(all)
+	hasOffloads := l.offloads[0].And(l.offloads[1]) != 0
+	if hasOffloads || !errors.Is(err, unix.EIO) {
+		netlab.Must(t, err)
+		return
+	}
+	netlab.Must(t, cutAt(0))
+	for datagram := range slices.Chunk(all, size) {
+		_, err := sender.Write(datagram)
+		netlab.Must(t, err)
+	}
+}
+
 func TestKernelUDPKeepsBoundaries(t *testing.T) {
 	for name, o := range linkVariants {
 		t.Run(name, func(t *testing.T) {
@@ -318,22 +351,12 @@ func TestKernelUDPKeepsBoundaries(t *testing.T) {
 				}
 
 				const size, count = 1200, 30
-				raw, err := sender.SyscallConn()
-				if err != nil {
-					t.Fatal(err)
-				}
-				var inner error
-				if err := raw.Control(func(fd uintptr) { inner = unix.SetsockoptInt(int(fd), unix.SOL_UDP, unix.UDP_SEGMENT, size) }); err != nil || inner != nil {
-					t.Fatal(err, inner)
-				}
 				var all []byte
 				for i := range byte(count) {
 					all = append(all, bytes.Repeat([]byte{i}, size)...)
 				}
 				all = append(all, bytes.Repeat([]byte{count}, 77)...)
-				if _, err := sender.Write(all); err != nil {
-					t.Fatal(err)
-				}
+				l.sendSegments(t, sender, all, size)
 				for i := range byte(count + 1) {
 					want := bytes.Repeat([]byte{i}, size)
 					if i == count {
@@ -379,8 +402,8 @@ func TestKernelHostileHeaders(t *testing.T) {
 	p := &peer{Conn: b}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
-	cfg := config()
-	cfg.Counters, cfg.AllowedSource = l.counters[0], netip.MustParseAddr(childIP)
+	cfg := l.config(0)
+	cfg.AllowedSource = netip.MustParseAddr(childIP)
 	go func() { done <- Run(ctx, cfg, l.queues[0], []Lane{{Conn: a}}) }()
 
 	received := func() string {

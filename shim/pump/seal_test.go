@@ -76,7 +76,7 @@ func TestKernelTCPSurvivesNewKeys(t *testing.T) {
 			up, down := &Key{byte(n), 1}, &Key{byte(n), 2}
 			ends := make(chan error)
 			for i, lane := range []Lane{{Conn: a, Send: up, Receive: down}, {Conn: b, Send: down, Receive: up}} {
-				go func() { ends <- Run(ctx, config(), l.queues[i], []Lane{lane}) }()
+				go func() { ends <- Run(ctx, l.config(i), l.queues[i], []Lane{lane}) }()
 			}
 			if err := errors.Join(<-ends, <-ends); ctx.Err() == nil && !errors.Is(err, errKeyLimit) {
 				t.Errorf("session %d ended with %v, want %v", n, err, errKeyLimit)

@@ -22,6 +22,7 @@ const (
 	retryPort = 444 + iota
 	oldPort
 	rawPort
+	smallSegmentsPort
 )
 
 // lab is one node for all cases.

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/spec/fdpass"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/sites"
@@ -35,8 +36,7 @@ func (l *lab) joinedSegments(t *testing.T, f netlab.Family) {
 	sites.Resolve(t, w, "ok.test")
 	w.Run(t, "ip", "link", "set", "mkn0", "gso_max_segs", "1")
 	w.Run(t, "sysctl", "-w", "net.ipv4.tcp_timestamps=0") // segments with different timestamps stay apart
-	limitMSS(t, l.raw, segmentBytes)
-	defer limitMSS(t, l.raw, 0)
+	listener := listenWithMSS(t, l.Internet, segmentBytes)
 
 	for _, c := range []struct {
 		name   string
@@ -47,7 +47,7 @@ func (l *lab) joinedSegments(t *testing.T, f netlab.Family) {
 		{"name in a later segment", 5*segmentBytes + 10},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			client, server := sites.Connect(t, w, sites.Address(f, ""), l.raw)
+			client, server := sites.Connect(t, w, sites.Address(f, ""), listener)
 			child.sendJoined(t, client, helloWithNameAt("other.test", c.nameAt))
 			got, err := io.ReadAll(server)
 			if len(got) > c.nameAt || !errors.Is(err, unix.ECONNRESET) {
@@ -55,7 +55,7 @@ func (l *lab) joinedSegments(t *testing.T, f netlab.Family) {
 			}
 			wantRecord(t, l.CDN, w, client, "deny other.test not-listed")
 
-			client, server = sites.Connect(t, w, sites.Address(f, ""), l.raw)
+			client, server = sites.Connect(t, w, sites.Address(f, ""), listener)
 			hello := helloWithNameAt("ok.test", c.nameAt)
 			child.sendJoined(t, client, hello)
 			got = make([]byte, len(hello))
@@ -68,15 +68,19 @@ func (l *lab) joinedSegments(t *testing.T, f netlab.Family) {
 	}
 }
 
-// limitMSS sets the segment size that a listener announces to new clients. 0 is the kernel's choice.
-func limitMSS(t *testing.T, l net.Listener, mssBytes int) {
+// listenWithMSS returns a listener that announces this segment size to its clients.
+func listenWithMSS(t *testing.T, ns *netlab.Namespace, mssBytes int) (l net.Listener) {
 	t.Helper()
-	raw, err := l.(*net.TCPListener).SyscallConn()
+	var config net.ListenConfig
+	config.SetMultipathTCP(false) // on Linux 6.1, such a socket refuses TCP_MAXSEG
+	var err error
+	ns.Do(t, func() { l, err = config.Listen(t.Context(), "tcp", fmt.Sprint(":", smallSegmentsPort)) })
 	netlab.Must(t, err)
-	netlab.Must(t, raw.Control(func(fd uintptr) {
-		err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG, mssBytes)
+	t.Cleanup(func() { l.Close() })
+	netlab.Must(t, fdpass.Control(l.(*net.TCPListener), func(fd int) error {
+		return unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_MAXSEG, mssBytes)
 	}))
-	netlab.Must(t, err)
+	return l
 }
 
 // helloWithNameAt pads a hello, so that the server name begins at this offset of the stream.
