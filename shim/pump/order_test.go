@@ -133,7 +133,8 @@ func requestsPass(t *testing.T, from int, f netlab.Family) {
 	netlab.Must(t, download.SetWriteDeadline(time.Now().Add(100*time.Millisecond)))
 	_, _ = download.Write(make([]byte, 4<<20)) // as much as fits
 	fresh, freshPeer := connectTCP(t, source, target, address, 8080)
-	for range 100 { // together more than a flow may have waiting
+	// Together that is more than a flow may have waiting. With much more, a late report would rightly make it bulk.
+	for range 35 {
 		pass(t, shell, shellPeer, 1000)
 		pass(t, onceBusy, onceBusyPeer, 1000)
 		pass(t, fresh, freshPeer, 1000)

@@ -203,11 +203,17 @@ func TestPlainQueue(t *testing.T) {
 	ns.Run(t, "ip", "link", "del", "eth0") // it still exists, because it is persistent
 }
 
-// send sends a UDP datagram of n bytes, each equal to mark.
+// dialUDP takes a fixed source port. With random ports, two flows would sometimes share a slot of the steering table.
+func dialUDP(sourcePort int, to string) (net.Conn, error) {
+	dialer := net.Dialer{LocalAddr: &net.UDPAddr{Port: sourcePort}}
+	return dialer.Dial("udp", to)
+}
+
+// send sends a UDP datagram of n bytes, each equal to mark. Each size has its own source port.
 func send(t *testing.T, ns *netlab.Namespace, to string, n int, mark byte) {
 	t.Helper()
 	if err := within(t, ns, func() error {
-		c, err := net.Dial("udp", to)
+		c, err := dialUDP(10000+n, to)
 		if err != nil {
 			return err
 		}
@@ -281,7 +287,7 @@ func steers(t *testing.T, f netlab.Family) {
 
 	// One flow sends more than 32 KiB, and then a small datagram. No pump tells the kernel that they have arrived.
 	if err := within(t, ns, func() error {
-		c, err := net.Dial("udp", netlab.At(peer, 4433))
+		c, err := dialUDP(4433, netlab.At(peer, 4433))
 		if err != nil {
 			return err
 		}

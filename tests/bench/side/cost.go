@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/process"
 )
 
 // The values of -as for cost.
@@ -50,6 +51,8 @@ func cost(o options) (r Result, err error) {
 	firstCPU := cpuSeconds()
 	if load.Flows > 0 {
 		time.Sleep(o.window) // Measure would wake up for each slice
+		// A busy machine can miss a short window. Waiting takes no CPU time, so the cost of a bit stays right.
+		process.Until(Patience, func() bool { return received() > firstBytes })
 	} else {
 		err = c.Measure(o.window, &outcome)
 	}
