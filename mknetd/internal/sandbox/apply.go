@@ -112,7 +112,10 @@ func (f *files) followHooks(r *row) error {
 // rename. If a file is written in place, its copy is mounted itself.
 func (f *files) lendCopy(r *row) error {
 	isCovered := r.isApplied && f.showsOtherFile(r.Path)
-	if isCovered && fspath.Exists(r.CopyAt) || !isCovered && !fspath.Exists(r.Path) {
+	if isCovered && fspath.Exists(r.CopyAt) {
+		return f.git.PassOnSections(r.Path)
+	}
+	if !isCovered && !fspath.Exists(r.Path) {
 		return nil
 	}
 	// Only the host can take the layer away. The command must have no way to cause the unmount below.

@@ -54,6 +54,20 @@ func (j Judge) Merge(users, first, last string) Merged {
 	return merged
 }
 
+// WithOffered returns a job's first copy with those new settings of offered that have reached its last copy. Merge then
+// takes them neither for the job's additions nor for its removals.
+func WithOffered(first, offered, last string) string {
+	before := byName(Parse(first))
+	after := byName(Parse(last))
+	var arrived []Line
+	for _, l := range Parse(offered) {
+		if !l.isStructure() && len(before[l.Name()]) == 0 && len(after[l.Name()]) > 0 {
+			arrived = append(arrived, l)
+		}
+	}
+	return first + format(nil, arrived)
+}
+
 // isNeeded reports whether a tool has done only half of its work without a change: git-crypt has converted files, and
 // git has moved the references of a remote. The filter of LFS is usually a global setting too.
 func isNeeded(name string, isRemoved bool) bool {

@@ -23,6 +23,7 @@ type configCopy struct {
 	isConfig bool
 	first    string // the user's text at the start
 	lent     string // the text that the command has got last
+	offered  string // sections that were appended to that text while the command's git wrote the copy
 }
 
 // Lend writes the copy of a row, or writes it again if the command has deleted it. If the command has not changed the
@@ -65,6 +66,7 @@ func (g *Guard) carryBack(path string, c *configCopy) error {
 		g.warn("dropped the command's change to %s", quote.Word(path))
 		return nil
 	}
+	c.lent = gitconfig.WithOffered(c.lent, c.offered, last)
 	var merged gitconfig.Merged
 	var err error
 	if last != c.lent {
@@ -119,11 +121,13 @@ func editLocked(start int, path string, patience time.Duration, edit func(text s
 	} else if statErr == nil {
 		err = errors.New("it is too large, or no regular file")
 	}
+	var edited string
 	if err == nil {
-		_, err = lock.WriteString(edit(text))
+		edited = edit(text)
+		_, err = lock.WriteString(edited)
 	}
 	if err == nil {
-		err = os.Rename(lock.Name(), path)
+		err = commitLock(dir, name, text, edited)
 	}
 	if err != nil {
 		return errors.Join(cmp.Or(errors.Unwrap(err), err), os.Remove(lock.Name()))
