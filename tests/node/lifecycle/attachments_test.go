@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"strconv"
 	"strings"
 	"testing"
 
@@ -30,14 +31,8 @@ func TestTwoAttachmentsInOneNamespace(t *testing.T) {
 			for _, ep := range []string{f.Of(a), f.Of(b)} {
 				netlab.Run(t, "ping", "-c1", "-W20", ep)
 			}
-			// A reply leaves through the interface of its request.
-			for _, x := range []struct{ link, other, addr string }{{a.HostLink, b.HostLink, f.Of(b)}, {b.HostLink, a.HostLink, f.Of(a)}} {
-				before := received(t, x.link)
-				netlab.Run(t, "ping", "-c3", "-i0.2", "-W20", x.addr)
-				if after := received(t, x.link); after-before > 2 {
-					t.Errorf("pinging %s: %s received %d packets, they belong on %s", x.addr, x.link, after-before, x.other)
-				}
-			}
+			wantRepliesOn(t, a.HostLink, b.HostLink, f.Of(a))
+			wantRepliesOn(t, b.HostLink, a.HostLink, f.Of(b))
 			netlab.MustNotPing(t, one.Namespace, f.Of(b))
 			netlab.MustNotPing(t, two.Namespace, f.Of(a))
 
@@ -67,13 +62,18 @@ func TestTwoAttachmentsInOneNamespace(t *testing.T) {
 	n.DoctorSilent(t)
 }
 
-// received returns the number of packets that a link has received.
-func received(t *testing.T, link string) int {
+// wantRepliesOn pings an address, and demands that each reply arrives on its own link. It counts bytes, because a new
+// link also sends a few small MLD reports at random times.
+func wantRepliesOn(t *testing.T, own, other, addr string) {
 	t.Helper()
-	fields := strings.Fields(netlab.Run(t, "cat", "/sys/class/net/"+link+"/statistics/rx_packets"))
-	n := 0
-	for _, c := range fields[0] {
-		n = n*10 + int(c-'0')
+	const pingBytes = 1300
+	var host *netlab.Namespace
+	ownBefore := host.LinkCounters(t, own).RxBytes
+	otherBefore := host.LinkCounters(t, other).RxBytes
+	netlab.Run(t, "ping", "-c3", "-i0.2", "-w60", "-s", strconv.Itoa(pingBytes), addr)
+	onOwn := host.LinkCounters(t, own).RxBytes - ownBefore
+	onOther := host.LinkCounters(t, other).RxBytes - otherBefore
+	if onOwn < 3*pingBytes || onOther >= pingBytes {
+		t.Errorf("pinging %s: %s received %d bytes and %s %d; want all replies on the first", addr, own, onOwn, other, onOther)
 	}
-	return n
 }
