@@ -9,13 +9,13 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/lazyre"
 	"mknet/internal/nldump"
-	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -35,7 +35,7 @@ func listHost(ctx context.Context, daemon api.DaemonConfig) ([]string, error) {
 		if err != nil {
 			save = program + "-save"
 		}
-		rules, err := firewall.Execute(ctx, "", save)
+		rules, err := savedRules(ctx, save)
 		if err != nil {
 			return nil, err
 		}
@@ -49,6 +49,21 @@ func listHost(ctx context.Context, daemon api.DaemonConfig) ([]string, error) {
 		}
 	}
 	return objects, nil
+}
+
+// savedRules returns the output of iptables-save, or of a program like it.
+func savedRules(ctx context.Context, program string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	var complaint strings.Builder
+	cmd := exec.CommandContext(ctx, program)
+	cmd.Stderr = &complaint
+	cmd.WaitDelay = 5 * time.Second // for pipes that stay open
+	rules, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("%s: %w: %s", program, err, strings.Join(strings.Fields(complaint.String()), " "))
+	}
+	return string(rules), nil
 }
 
 // listObjects returns a line for each link, address, route and routing rule of a namespace.
