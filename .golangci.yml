@@ -34,22 +34,22 @@ linters:
       analyze-types: true
       forbid:
         - pattern: ^(unix|syscall)\.(Setns|Unshare)$
-          msg: only mknetd/internal/kernel/netns and tests/lab/netlab switch namespaces
+          msg: only internal/linux/netns and tests/lab/netlab switch namespaces
         - pattern: ^runtime\.LockOSThread$
-          msg: only mknetd/internal/kernel/netns and tests/lab/netlab lock threads
+          msg: only internal/linux/netns and tests/lab/netlab lock threads
         - pattern: ^netns\.(Set|New|NewNamed)$
           pkg: ^github\.com/vishvananda/netns$
-          msg: only mknetd/internal/kernel/netns and tests/lab/netlab switch namespaces
+          msg: only internal/linux/netns and tests/lab/netlab switch namespaces
         - pattern: ^(unix|syscall)\.(AF_NETLINK|ParseNetlink.*)$
-          msg: only mknetd/internal/system/nlio opens netlink sockets and reads attributes
+          msg: only internal/linux/nlio opens netlink sockets and reads attributes
         - pattern: ^nl\.(Subscribe.*|GetNetlinkSocketAt|Parse.*Attr.*|NetlinkRequest\.Execute.*)$
-          msg: only mknetd/internal/system/nlio opens netlink sockets and reads attributes
+          msg: only internal/linux/nlio opens netlink sockets and reads attributes
         - pattern: ^netlink\.(Dial|NewAttributeDecoder|UnmarshalAttributes|.*Subscribe.*)$
-          msg: only mknetd/internal/system/nlio opens netlink sockets and reads attributes
+          msg: only internal/linux/nlio opens netlink sockets and reads attributes
         - pattern: ^endpoint\.(Veth|Multikernel|Tap|Netdev)$
           msg: do not compare modes, ask for a property in spec/endpoint/mode.go
         - pattern: ^traits\.(Docker|Podman)$
-          msg: do not ask for the engine, ask for a property in internal/traits
+          msg: do not ask for the engine, ask for a property in mknetd/internal/traits
         - pattern: ^testing\.(T|B|F|TB|common)\.Skip(f|Now)?$
           msg: only package suite skips a test, so that make fails if a tool is missing
         - pattern: ^fmt\.Print(f|ln)?$
@@ -67,94 +67,65 @@ linters:
             - {pkg: github.com/vishvananda, desc: spec opens no device}
         internal:
           files: ["${base-path}/internal/**", "!$test"]
+          list-mode: lax
+          allow: [mknet/shim/transport] # child is a runtime: it reads and tries an agent's address
           deny:
             - {pkg: mknet/mk-cni, desc: code that programs share imports no program}
             - {pkg: mknet/mknetd, desc: code that programs share imports no program}
             - {pkg: mknet/mk-agent, desc: code that programs share imports no program}
             - {pkg: mknet/shim, desc: code that programs share imports no program}
-        mk-cni:
-          files: ["**/mk-cni/**", "!$test"]
+        helpers:
+          files: ["${base-path}/internal/**", "!${base-path}/internal/{child,sandbox}/**", "!$test"]
           deny:
-            - {pkg: mknet/mknetd, desc: programs meet only in spec}
-            - {pkg: mknet/shim, desc: programs meet only in spec}
-            - {pkg: mknet/mk-agent, desc: programs meet only in spec}
+            - {pkg: mknet/shim, desc: code that programs share imports no program}
+            - {pkg: mknet/internal/child, desc: helpers know no launcher}
+            - {pkg: mknet/internal/sandbox, desc: helpers know no sandbox}
+        mk-cni:
+          files: ["**/mk-cni/**", "**/internal/cniconfig/**", "!$test"]
+          deny:
+            - {pkg: mknet/mknetd, desc: programs meet only in spec and internal}
+            - {pkg: mknet/shim, desc: programs meet only in spec and internal}
+            - {pkg: mknet/mk-agent, desc: programs meet only in spec and internal}
             - {pkg: github.com/vishvananda, desc: mk-cni touches no link}
             - {pkg: github.com/coreos/go-iptables, desc: mk-cni touches no rule}
         mknetd:
           files: ["**/mknetd/**", "!$test"]
-          list-mode: lax
-          allow: [mknet/mk-cni/review] # doctor judges CNI lists with mk-cni's parser
           deny:
-            - {pkg: mknet/mk-cni, desc: programs meet only in spec}
-            - {pkg: mknet/mk-agent, desc: programs meet only in spec}
+            - {pkg: mknet/mk-cni, desc: programs meet only in spec and internal}
+            - {pkg: mknet/mk-agent, desc: programs meet only in spec and internal}
             - {pkg: mknet/shim/pump, desc: mknetd carries no packets}
             - {pkg: mknet/shim/session, desc: mknetd carries no packets}
             - {pkg: mknet/shim/mkshim, desc: mknetd carries no packets}
-        mknetd-transport: # child run only checks the address of an agent
-          files: ["**/mknetd/**", "!**/mknetd/internal/child/*.go", "!$test"]
-          deny: [{pkg: mknet/shim/transport, desc: mknetd carries no packets}]
+            - {pkg: mknet/shim/transport, desc: mknetd carries no packets}
         # Inside mknetd: callers -> engine and its peers -> subjects -> kernel. A new package gets its folder's rule.
-        leaves:
-          files:
-            - "**/mknetd/internal/system/**"
-            - "**/mknetd/internal/batch/**"
-            - "**/mknetd/internal/nat64/**"
-            - "**/mknetd/internal/quote/**"
-            - "!$test"
-          deny: [{pkg: mknet/mknetd, desc: these packages import nothing of mknetd}]
         kernel:
-          files:
-            - "**/mknetd/internal/kernel/**"
-            - "!$test"
+          files: ["**/mknetd/internal/{kernel,traits}/**", "!$test"]
           list-mode: lax
           allow:
-            - mknet/mknetd/internal/system
-            - mknet/mknetd/internal/batch
-            - mknet/mknetd/internal/nat64
-            - mknet/mknetd/internal/quote
+            - mknet/mknetd/internal/traits
             - mknet/mknetd/internal/kernel
           deny: [{pkg: mknet/mknetd, desc: kernel packages get values and know no layer above them}]
         stores:
-          files:
-            - "**/mknetd/internal/records/**"
-            - "**/mknetd/internal/ipam/**"
-            - "**/mknetd/internal/metrics/**"
-            - "!$test"
+          files: ["**/mknetd/internal/{records,ipam,metrics}/**", "!$test"]
           list-mode: lax
           allow:
-            - mknet/mknetd/internal/system
-            - mknet/mknetd/internal/batch
-            - mknet/mknetd/internal/nat64
-            - mknet/mknetd/internal/quote
+            - mknet/mknetd/internal/traits
             - mknet/mknetd/internal/kernel
           deny: [{pkg: mknet/mknetd, desc: these packages serve all others}]
         config:
-          files:
-            - "**/mknetd/internal/config/**"
-            - "!$test"
+          files: ["**/mknetd/internal/config/**", "!$test"]
           list-mode: lax
           allow:
-            - mknet/mknetd/internal/system
-            - mknet/mknetd/internal/batch
-            - mknet/mknetd/internal/nat64
-            - mknet/mknetd/internal/quote
+            - mknet/mknetd/internal/traits
             - mknet/mknetd/internal/kernel
             - mknet/mknetd/internal/records
             - mknet/mknetd/internal/metrics
           deny: [{pkg: mknet/mknetd, desc: all layers above the stores read the configuration}]
         subjects:
-          files:
-            - "**/mknetd/internal/policy/**"
-            - "**/mknetd/internal/names/**"
-            - "**/mknetd/internal/flows/**"
-            - "**/mknetd/internal/dhcp/**"
-            - "!$test"
+          files: ["**/mknetd/internal/{policy,names,flows,dhcp}/**", "!$test"]
           list-mode: lax
           allow:
-            - mknet/mknetd/internal/system
-            - mknet/mknetd/internal/batch
-            - mknet/mknetd/internal/nat64
-            - mknet/mknetd/internal/quote
+            - mknet/mknetd/internal/traits
             - mknet/mknetd/internal/kernel
             - mknet/mknetd/internal/records
             - mknet/mknetd/internal/metrics
@@ -165,18 +136,10 @@ linters:
             - mknet/mknetd/internal/dhcp
           deny: [{pkg: mknet/mknetd, desc: a subject knows neither the engine nor a caller}]
         engine:
-          files:
-            - "**/mknetd/internal/engine/**"
-            - "**/mknetd/internal/host/**"
-            - "**/mknetd/internal/trace/**"
-            - "**/mknetd/internal/restart/**"
-            - "!$test"
+          files: ["**/mknetd/internal/{engine,host,trace,restart}/**", "!$test"]
           list-mode: lax
           allow:
-            - mknet/mknetd/internal/system
-            - mknet/mknetd/internal/batch
-            - mknet/mknetd/internal/nat64
-            - mknet/mknetd/internal/quote
+            - mknet/mknetd/internal/traits
             - mknet/mknetd/internal/kernel
             - mknet/mknetd/internal/records
             - mknet/mknetd/internal/metrics
@@ -202,27 +165,25 @@ linters:
           files: ["**/mknetd/internal/cluster/**", "!$test"]
           deny: [{pkg: github.com/vishvananda, desc: kernel/tunnel makes the links and routes of a node}]
         run:
-          files: ["**/mknetd/internal/**", "!**/mknetd/internal/cli/**", "!**/mknetd/internal/run/**", "!$test"]
+          files: ["**/mknetd/internal/**", "!**/mknetd/internal/{cli,run}/**", "!$test"]
           deny:
             - {pkg: mknet/mknetd/internal/run, desc: a job is a client of the daemon; only cli and main start one}
-            - {pkg: mknet/mknetd/internal/subcmd, desc: only cli and run have commands}
+            - {pkg: mknet/mknetd/internal/cli/subcmd, desc: only cli and run have commands}
         workloads:
           files:
             - "**/mknetd/internal/**"
-            - "!**/mknetd/internal/{cli,run,child,sandbox}/**"
+            - "!**/mknetd/internal/{cli,run,doctor}/**"
             - "!$test"
-          list-mode: lax
-          allow: [mknet/mknetd/internal/child/preset] # doctor asks it for the needs of a child
           deny:
-            - {pkg: mknet/mknetd/internal/child, desc: the daemon starts no workload}
-            - {pkg: mknet/mknetd/internal/sandbox, desc: the daemon starts no workload}
+            - {pkg: mknet/internal/child, desc: the daemon starts no workload}
+            - {pkg: mknet/internal/sandbox, desc: the daemon starts no workload}
         sandbox-plan:
-          files: ["**/mknetd/internal/sandbox/plan/**", "!$test"]
+          files: ["**/internal/sandbox/plan/**", "!$test"]
           deny:
             - {pkg: os, desc: the plan reads no file}
             - {pkg: golang.org/x/sys, desc: the plan reads no file}
         jobs:
-          files: ["**/mknetd/internal/{run,child,sandbox,subcmd}/**", "!$test"]
+          files: ["**/mknetd/internal/{run,cli/subcmd}/**", "!$test"]
           deny:
             - {pkg: mknet/mknetd/internal/doctor, desc: a job needs none of the daemon's callers}
             - {pkg: mknet/mknetd/internal/cluster, desc: a job needs none of the daemon's callers}
@@ -239,19 +200,19 @@ linters:
         shim:
           files: ["**/shim/**", "!$test"]
           deny:
-            - {pkg: mknet/mknetd, desc: programs meet only in spec}
-            - {pkg: mknet/mk-cni, desc: programs meet only in spec}
+            - {pkg: mknet/mknetd, desc: programs meet only in spec and internal}
+            - {pkg: mknet/mk-cni, desc: programs meet only in spec and internal}
             - {pkg: mknet/mk-agent, desc: mk-agent imports shim and not the other way}
             - {pkg: github.com/vishvananda/netlink, desc: mk-shim creates no interface}
         mk-agent:
           files: ["**/mk-agent/**", "!$test"]
           deny:
-            - {pkg: mknet/mknetd, desc: programs meet only in spec}
-            - {pkg: mknet/mk-cni, desc: programs meet only in spec}
+            - {pkg: mknet/mknetd, desc: programs meet only in spec and internal}
+            - {pkg: mknet/mk-cni, desc: programs meet only in spec and internal}
   exclusions:
     generated: strict
     rules:
-      - path: mknetd/internal/kernel/netns/|tests/lab/netlab/
+      - path: internal/linux/netns/|tests/lab/netlab/
         linters: [forbidigo]
       - path: tests/lab/suite/
         linters: [forbidigo]
@@ -265,7 +226,7 @@ linters:
       - path: _test\.go|tests/|scripts/demo/|/nlio/
         linters: [forbidigo]
         text: opens netlink sockets
-      - path: _test\.go|mknetd/internal/containers/|internal/traits/
+      - path: _test\.go|mknetd/internal/containers/|mknetd/internal/traits/
         linters: [forbidigo]
         text: do not ask for the engine
       # These choose a mode.

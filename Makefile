@@ -90,7 +90,7 @@ build-tests: setup bpf-tools build-demo build-crash reference ## only install an
 race: race-unit race-node ## both runs with the race detector
 
 race-core: build-tests ## the tests of engine, shim, agent and jobs with the race detector
-	@CGO_ENABLED=1 tests/run.sh test,test-node mknetd/internal/{engine,records,ipam,batch} shim mk-agent internal -- -race
+	@CGO_ENABLED=1 tests/run.sh test,test-node mknetd/internal/{engine,records,ipam,kernel/batch} shim mk-agent internal/{job,link,linux,wakeup} -- -race
 
 race-unit: build-tests ## the tests beside all programs' packages with the race detector
 	@CGO_ENABLED=1 tests/run.sh $${RACE_TESTS:-test,test-node} mk-cni mknetd mk-agent shim spec internal -- -race

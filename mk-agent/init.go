@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/childboot"
+	"mknet/internal/child/childboot"
 	"mknet/mk-agent/internal/archive"
 	"mknet/mk-agent/internal/cmdline"
 	"mknet/mk-agent/internal/identity"

@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/internal/probe"
+	"mknet/internal/child/probe"
 	"mknet/mk-agent/internal/probeserver"
 )
 

@@ -16,8 +16,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/childboot"
-	"mknet/internal/sdnotify"
+	"mknet/internal/child/childboot"
+	"mknet/internal/linux/sdnotify"
 	"mknet/internal/wakeup"
 	"mknet/mk-agent/internal/cmdline"
 	"mknet/mk-agent/internal/command"

@@ -6,9 +6,9 @@ import (
 	"os"
 	"syscall"
 
-	"mknet/internal/childboot"
+	"mknet/internal/child/childboot"
 	"mknet/internal/job"
-	"mknet/internal/workload"
+	"mknet/internal/job/workload"
 	"mknet/mk-agent/internal/command"
 	"mknet/mk-agent/internal/jobserver"
 	"mknet/mk-agent/internal/machine"

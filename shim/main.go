@@ -30,7 +30,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/internal/shimexit"
+	"mknet/internal/link/shimexit"
 	"mknet/shim/internal/exitcode"
 	data "mknet/shim/pump"
 	"mknet/spec/pump"

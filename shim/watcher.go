@@ -4,7 +4,7 @@ import (
 	"os"
 	"time"
 
-	"mknet/internal/offline"
+	"mknet/internal/link/offline"
 	"mknet/shim/internal/carrier"
 	"mknet/shim/internal/events"
 	"mknet/shim/mkshim"

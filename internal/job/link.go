@@ -7,7 +7,7 @@ import (
 	"os"
 	"time"
 
-	"mknet/internal/rawio"
+	"mknet/internal/linux/rawio"
 	"mknet/spec/pump"
 )
 

@@ -22,7 +22,7 @@ const (
 	hiddenWrite = "the first clause of this condition changes state: give it a line of its own"
 	parallel    = "this line assigns several values: write one assignment a line"
 	boolMap     = "this map literal hides a branch: write an if"
-	engineName  = "this line asks for a container engine: ask for a property in internal/traits"
+	engineName  = "this line asks for a container engine: ask for a property in mknetd/internal/traits"
 	tooLong     = "this line has more than 120 columns"
 )
 

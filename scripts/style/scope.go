@@ -16,13 +16,18 @@ const baseline = "07b2a2ba"
 
 // writtenOut has the directories in which the older lines follow the rules too.
 var writtenOut = []string{
-	"internal",
+	"internal/child",
+	"internal/job",
+	"internal/link",
+	"internal/sandbox",
+	"internal/text",
+	"internal/wakeup",
 	"mknetd/internal/daemon",
 	"mknetd/internal/engine",
 	"mknetd/internal/host",
 	"mknetd/internal/flows/advice",
 	"mknetd/internal/run",
-	"mknetd/internal/subcmd",
+	"mknetd/internal/cli/subcmd",
 	"scripts/style",
 }
 

@@ -14,8 +14,8 @@ import (
 	"sync"
 	"time"
 
-	"mknet/internal/shimexit"
-	"mknet/internal/watch"
+	"mknet/internal/link/shimexit"
+	"mknet/internal/link/watch"
 	"mknet/shim/internal/carrier"
 	"mknet/shim/internal/exitcode"
 	"mknet/shim/internal/stats"

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/rawio"
+	"mknet/internal/linux/rawio"
 )
 
 // bubble runs a test on synctest's clock, so a wait for a broken pump fails at once. That clock stands still while

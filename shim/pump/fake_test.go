@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/idle"
+	"mknet/internal/link/idle"
 	wire "mknet/spec/pump"
 	"mknet/tests/lab/netlab"
 )

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"mknet/internal/idle"
+	"mknet/internal/link/idle"
 	wire "mknet/spec/pump"
 )
 

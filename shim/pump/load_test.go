@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"mknet/internal/idle"
+	"mknet/internal/link/idle"
 	wire "mknet/spec/pump"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/inetsum"
+	"mknet/internal/link/inetsum"
 	wire "mknet/spec/pump"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/rawio"
+	"mknet/internal/linux/rawio"
 	wire "mknet/spec/pump"
 )
 

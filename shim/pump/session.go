@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"mknet/internal/idle"
+	"mknet/internal/link/idle"
 	"mknet/internal/wakeup"
 	wire "mknet/spec/pump"
 )

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"mknet/internal/idle"
+	"mknet/internal/link/idle"
 	"mknet/spec/api"
 	wire "mknet/spec/pump"
 	"mknet/tests/lab/suite"

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/rawio"
+	"mknet/internal/linux/rawio"
 )
 
 // socket reads and writes the connection of a lane. It uses the descriptor if the connection

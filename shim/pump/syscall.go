@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/rawio"
+	"mknet/internal/linux/rawio"
 )
 
 // messagesPerRead covers a largest packet on the multikernel transport. More would delay the

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/rawio"
+	"mknet/internal/linux/rawio"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/suite"
 )

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/atomicfile"
+	"mknet/internal/linux/atomicfile"
 	"mknet/spec/crash"
 )
 

@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"net/netip"
 
-	"mknet/internal/inetsum"
+	"mknet/internal/link/inetsum"
 )
 
 // Drop is the reason why a packet was not delivered. Its text is the label of a counter.

@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"mknet/internal/idle"
+	"mknet/internal/link/idle"
 	"mknet/mk-agent/internal/link"
 	"mknet/mk-agent/internal/priority"
 	data "mknet/shim/pump"

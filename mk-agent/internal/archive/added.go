@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"mknet/internal/childboot"
+	"mknet/internal/child/childboot"
 	"mknet/mk-agent/internal/mounts"
 )
 

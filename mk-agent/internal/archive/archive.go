@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/childboot"
+	"mknet/internal/child/childboot"
 )
 
 // Check returns an error of one line if the kernel has unpacked only a part of an archive. The first

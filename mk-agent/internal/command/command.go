@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/workload"
+	"mknet/internal/job/workload"
 	"mknet/mk-agent/internal/priority"
 )
 

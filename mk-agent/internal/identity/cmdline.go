@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"mknet/internal/childboot"
+	"mknet/internal/child/childboot"
 	"mknet/mk-agent/internal/cmdline"
 	"mknet/shim/session"
 	"mknet/spec/endpoint"

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"mknet/internal/childboot"
+	"mknet/internal/child/childboot"
 )
 
 func TestMisspeltKeyOfTheCommandLineNamesTheRightOne(t *testing.T) {

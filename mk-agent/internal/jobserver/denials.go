@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"mknet/internal/job"
-	"mknet/internal/livefile"
+	"mknet/internal/job/livefile"
 	"mknet/mk-agent/internal/mounts"
 )
 

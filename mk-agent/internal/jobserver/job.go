@@ -10,7 +10,7 @@ import (
 	"syscall"
 
 	"mknet/internal/job"
-	"mknet/internal/workload"
+	"mknet/internal/job/workload"
 	"mknet/mk-agent/internal/command"
 )
 

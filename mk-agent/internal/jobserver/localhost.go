@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/job"
-	"mknet/internal/loopback"
+	"mknet/internal/linux/loopback"
 	"mknet/internal/wakeup"
 	"mknet/mk-agent/internal/command"
 )

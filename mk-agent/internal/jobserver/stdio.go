@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/job"
-	"mknet/internal/rawio"
+	"mknet/internal/linux/rawio"
 	"mknet/spec/fdpass"
 )
 

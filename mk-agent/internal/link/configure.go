@@ -12,9 +12,9 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/ipnet"
-	"mknet/internal/nldump"
-	"mknet/internal/procsys"
+	"mknet/internal/linux/ipnet"
+	"mknet/internal/linux/nldump"
+	"mknet/internal/linux/procsys"
 	"mknet/spec/endpoint"
 	"mknet/spec/pump"
 )

@@ -12,7 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/tunqueue"
+	"mknet/internal/linux/tunqueue"
 	"mknet/shim/tun"
 	"mknet/spec/pump"
 )

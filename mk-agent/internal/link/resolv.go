@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/atomicfile"
-	"mknet/internal/resolvconf"
+	"mknet/internal/linux/atomicfile"
+	"mknet/internal/linux/resolvconf"
 	"mknet/spec/endpoint"
 )
 

@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/probe"
-	"mknet/internal/procsys"
+	"mknet/internal/child/probe"
+	"mknet/internal/linux/procsys"
 	"mknet/spec/version"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/containernetworking/cni/pkg/types"
 
+	"mknet/internal/cniconfig"
 	"mknet/mk-cni/internal/cache"
-	"mknet/mk-cni/internal/config"
 	"mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/crash"
@@ -107,12 +107,12 @@ func (c *call) checkIdentity() error {
 
 // createRequest completes the request with the values that depend on the call, or on several keys.
 func (c *call) createRequest() (api.CreateRequest, error) {
-	address, problems := config.Address(c.conf, c.args, endpoint.IPv4)
-	address6, problems6 := config.Address(c.conf, c.args, endpoint.IPv6)
-	tap, more := config.TAP(c.conf, c.args)
+	address, problems := cniconfig.Address(c.conf, c.args, endpoint.IPv4)
+	address6, problems6 := cniconfig.Address(c.conf, c.args, endpoint.IPv6)
+	tap, more := cniconfig.TAP(c.conf, c.args)
 	problems = slices.Concat(problems, problems6, more)
 	if len(problems) > 0 {
-		return api.CreateRequest{}, &config.Error{Problems: problems}
+		return api.CreateRequest{}, &cniconfig.Error{Problems: problems}
 	}
 	req := c.conf.Request
 	req.Attachment = c.att
@@ -126,7 +126,7 @@ func (c *call) createRequest() (api.CreateRequest, error) {
 	req.Pod = c.args.Pod
 	req.Policy = c.conf.Runtime.Policy
 	if req.List != "" { // an older mknetd ignores the list
-		req.BasePolicy = config.Rejecting(req.BasePolicy)
+		req.BasePolicy = cniconfig.Rejecting(req.BasePolicy)
 	}
 	req.TAP = tap
 	req.NoDHCP = c.conf.DHCP != nil && !*c.conf.DHCP

@@ -13,9 +13,9 @@ import (
 	"github.com/containernetworking/cni/pkg/skel"
 	"github.com/containernetworking/cni/pkg/types"
 
-	"mknet/internal/uptime"
+	"mknet/internal/cniconfig"
+	"mknet/internal/linux/uptime"
 	"mknet/mk-cni/internal/cache"
-	"mknet/mk-cni/internal/config"
 	"mknet/spec/delqueue"
 	"mknet/spec/endpoint"
 )
@@ -34,9 +34,9 @@ type call struct {
 	started   time.Time
 	att       endpoint.Attachment
 	netnsPath string
-	conf      config.Config
-	problems  []config.Problem // of the configuration
-	args      config.Args
+	conf      cniconfig.Config
+	problems  []cniconfig.Problem // of the configuration
+	args      cniconfig.Args
 	bootID    string
 	trace     string
 
@@ -54,7 +54,7 @@ type call struct {
 // The other verbs only log the faults.
 func (c *call) begin(verb string, args *skel.CmdArgs) error {
 	c.verb, c.started = verb, time.Now()
-	conf, problems, err := config.Parse(args.StdinData)
+	conf, problems, err := cniconfig.Parse(args.StdinData)
 	if err != nil {
 		return types.NewError(types.ErrDecodingFailure, err.Error(), "")
 	}
@@ -63,14 +63,14 @@ func (c *call) begin(verb string, args *skel.CmdArgs) error {
 	c.netnsPath = args.Netns
 	c.trace = traceParent(os.Getenv("TRACEPARENT"))
 	c.openLog()
-	var argProblems []config.Problem
+	var argProblems []cniconfig.Problem
 	if verb == "ADD" || verb == "CHECK" || verb == "DEL" {
-		c.args, argProblems = config.ParseArgs(args.Args)
+		c.args, argProblems = cniconfig.ParseArgs(args.Args)
 	}
 	if verb == "ADD" {
 		problems = append(append(problems, argProblems...), c.args.Problems(conf)...)
 		if len(problems) > 0 {
-			return &config.Error{Problems: problems}
+			return &cniconfig.Error{Problems: problems}
 		}
 		for _, w := range conf.Warnings { // most networks have no log-file
 			_, _ = fmt.Fprintln(os.Stderr, "mk-cni: warning:", printable(w.String()))
@@ -101,7 +101,7 @@ func printable(s string) string {
 // maxWarnings limits the log lines that one input can cause.
 const maxWarnings = 16
 
-func (c *call) warnOf(problems []config.Problem) {
+func (c *call) warnOf(problems []cniconfig.Problem) {
 	for i, p := range problems {
 		if i == maxWarnings {
 			c.log.Warn("further problems in the input ignored", "number", len(problems)-i)

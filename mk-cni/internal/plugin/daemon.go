@@ -9,7 +9,7 @@ import (
 
 	"github.com/containernetworking/cni/pkg/types"
 
-	"mknet/mk-cni/internal/config"
+	"mknet/internal/cniconfig"
 	"mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -29,10 +29,10 @@ type daemon interface {
 	Close()
 }
 
-type dialer func(d config.Daemon, trace string) (daemon, error)
+type dialer func(d cniconfig.Daemon, trace string) (daemon, error)
 
 // dial prepares calls of mknetd. The first call connects.
-func dial(d config.Daemon, trace string) (daemon, error) {
+func dial(d cniconfig.Daemon, trace string) (daemon, error) {
 	opts := []client.Option{client.WithTrace(trace), client.WithPatience(restartWait)}
 	if d.Network == "tcp" && d.CAFile != "" {
 		conf, err := tlsConfig(d)
@@ -48,7 +48,7 @@ func dial(d config.Daemon, trace string) (daemon, error) {
 	return c, nil
 }
 
-func tlsConfig(d config.Daemon) (*tls.Config, error) {
+func tlsConfig(d cniconfig.Daemon) (*tls.Config, error) {
 	ca, err := os.ReadFile(d.CAFile)
 	if err != nil {
 		return nil, fmt.Errorf("tls-ca-file: %w", err)

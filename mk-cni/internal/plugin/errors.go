@@ -10,8 +10,8 @@ import (
 
 	"github.com/containernetworking/cni/pkg/types"
 
+	"mknet/internal/cniconfig"
 	"mknet/mk-cni/internal/cache"
-	"mknet/mk-cni/internal/config"
 	"mknet/mk-cni/internal/delegate"
 	"mknet/spec/api"
 	"mknet/spec/client"
@@ -33,7 +33,7 @@ const (
 func cniError(err error) *types.Error {
 	var (
 		already   *types.Error
-		input     *config.Error
+		input     *cniconfig.Error
 		fromAPI   *api.Error
 		ipam      *delegate.Error
 		notFound  *delegate.NotFoundError

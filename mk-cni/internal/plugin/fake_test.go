@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"mknet/internal/uptime"
+	"mknet/internal/linux/uptime"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

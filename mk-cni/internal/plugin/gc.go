@@ -10,8 +10,8 @@ import (
 
 	"github.com/containernetworking/cni/pkg/types"
 
+	"mknet/internal/cniconfig"
 	"mknet/mk-cni/internal/cache"
-	"mknet/mk-cni/internal/config"
 	"mknet/spec/api"
 	"mknet/spec/crash"
 	"mknet/spec/endpoint"
@@ -30,7 +30,7 @@ func (c *call) gc() error {
 	for _, p := range c.problems {
 		// Do not take an unreadable list for a missing one.
 		if strings.HasPrefix(p.Key, "cni.dev/") {
-			return &config.Error{Problems: []config.Problem{p}}
+			return &cniconfig.Error{Problems: []cniconfig.Problem{p}}
 		}
 	}
 	if c.conf.ValidAttachments != nil {

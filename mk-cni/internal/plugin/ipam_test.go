@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"mknet/internal/uptime"
+	"mknet/internal/linux/uptime"
 	"mknet/mk-cni/internal/cache"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"

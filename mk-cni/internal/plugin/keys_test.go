@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"mknet/mk-cni/internal/config"
+	"mknet/internal/cniconfig"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -19,7 +19,7 @@ var localKeys = []string{
 
 func TestEachKeyReachesTheRequest(t *testing.T) {
 	requestFor := func(text string) api.CreateRequest {
-		conf, _, err := config.Parse([]byte(text)) // a key alone may lack its mode, which is no fault here
+		conf, _, err := cniconfig.Parse([]byte(text)) // a key alone may lack its mode, which is no fault here
 		if err != nil {
 			t.Fatalf("%s: %v", text, err)
 		}
@@ -30,10 +30,10 @@ func TestEachKeyReachesTheRequest(t *testing.T) {
 		req.RequestID = "" // it is random
 		return req
 	}
-	for _, key := range config.Keys() {
+	for _, key := range cniconfig.Keys() {
 		text := fmt.Sprintf("{%q: %s}", key.Name, key.Example)
 		if !slices.Contains(localKeys, key.Name) && reflect.DeepEqual(requestFor(text), requestFor("{}")) {
-			t.Errorf("%s does not change the request: in mk-cni/internal/config/keys.go, read it into p.Request, and give an example that is not the default", text)
+			t.Errorf("%s does not change the request: in internal/cniconfig/keys.go, read it into p.Request, and give an example that is not the default", text)
 		}
 	}
 }
@@ -45,7 +45,7 @@ func TestListComesWithAClosedPolicy(t *testing.T) {
 		`, "policy": {"ingress": [{"protocol": "icmp"}]}`: `{"egressDefault":"reject","ingress":[{"protocol":"icmp"}]}`,
 		`, "policy": {"egressDefault": "deny"}`:           `{"egressDefault":"deny"}`,
 	} {
-		conf, _, err := config.Parse([]byte(`{"list": {"entries": ["example.org"]}` + beside + `}`))
+		conf, _, err := cniconfig.Parse([]byte(`{"list": {"entries": ["example.org"]}` + beside + `}`))
 		if err != nil {
 			t.Fatal(err)
 		}

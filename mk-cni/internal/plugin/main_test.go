@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"mknet/mk-cni/internal/config"
+	"mknet/internal/cniconfig"
 	"mknet/mk-cni/internal/input"
 	"mknet/mk-cni/internal/version"
 	"mknet/spec/api"
@@ -39,7 +39,7 @@ func (panickingDaemon) CreateEndpoint(context.Context, api.CreateRequest, *os.Fi
 }
 func (panickingDaemon) Close() {}
 
-func dialPanicking(config.Daemon, string) (daemon, error) { return panickingDaemon{}, nil }
+func dialPanicking(cniconfig.Daemon, string) (daemon, error) { return panickingDaemon{}, nil }
 
 func text(s string) *string { return &s }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/containernetworking/cni/pkg/types"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/uptime"
+	"mknet/internal/linux/uptime"
 	"mknet/spec/endpoint"
 )
 

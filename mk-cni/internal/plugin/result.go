@@ -8,7 +8,7 @@ import (
 	"github.com/containernetworking/cni/pkg/types"
 	types100 "github.com/containernetworking/cni/pkg/types/100"
 
-	"mknet/internal/ipnet"
+	"mknet/internal/linux/ipnet"
 	"mknet/spec/endpoint"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"mknet/internal/watch"
+	"mknet/internal/link/watch"
 	"mknet/spec/api"
 	"mknet/spec/crash"
 	"mknet/spec/fdpass"

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/watch"
+	"mknet/internal/link/watch"
 	"mknet/mknetd/internal/api"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"

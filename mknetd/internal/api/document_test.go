@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"mknet/internal/loopback"
+	"mknet/internal/linux/loopback"
 	"mknet/mknetd/internal/api"
 	"mknet/mknetd/internal/policy/localports"
 	"mknet/mknetd/internal/run/jobports"

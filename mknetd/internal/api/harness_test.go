@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"mknet/internal/watch"
+	"mknet/internal/link/watch"
 	"mknet/mknetd/internal/api"
 	"mknet/mknetd/internal/api/lineapi"
 	specapi "mknet/spec/api"

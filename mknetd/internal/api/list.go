@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"mknet/internal/traits"
 	"mknet/mknetd/internal/flows/suggest"
 	"mknet/mknetd/internal/kernel/links"
 	nodepolicy "mknet/mknetd/internal/policy"
@@ -15,6 +14,7 @@ import (
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/localports"
 	"mknet/mknetd/internal/policy/policydir"
+	"mknet/mknetd/internal/traits"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/mknetd/internal/subcmd"
+	"mknet/mknetd/internal/cli/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 )

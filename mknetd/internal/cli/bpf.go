@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/internal/linux/capability"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/kernel/datapath"
-	"mknet/mknetd/internal/subcmd"
-	"mknet/mknetd/internal/system/capability"
 )
 
 const dumpHelp = `Dump shows the entries of a pinned map of the eBPF programs, one per line. It

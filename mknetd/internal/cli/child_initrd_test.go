@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"mknet/mknetd/internal/subcmd"
+	"mknet/mknetd/internal/cli/subcmd"
 )
 
 func TestChildInitrd(t *testing.T) {

@@ -10,14 +10,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/internal/job/shutdown"
+	"mknet/internal/text/quote"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/doctor"
-	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/restart"
 	"mknet/mknetd/internal/run"
 	"mknet/mknetd/internal/run/caller"
-	"mknet/mknetd/internal/subcmd"
-	"mknet/mknetd/internal/system/shutdown"
 	"mknet/spec/usage"
 )
 

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/api"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/policy/lists"
-	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/suite"

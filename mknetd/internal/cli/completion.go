@@ -10,10 +10,10 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"mknet/internal/text/quote"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/doctor"
 	"mknet/mknetd/internal/kernel/datapath"
-	"mknet/mknetd/internal/quote"
-	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"

@@ -17,9 +17,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/internal/text/quote"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/kernel/datapath"
-	"mknet/mknetd/internal/quote"
-	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"

@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/legacy/compat"
-	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/usage"

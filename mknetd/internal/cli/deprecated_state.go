@@ -9,11 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/internal/uptime"
+	"mknet/internal/linux/uptime"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/legacy/migrate"
 	"mknet/mknetd/internal/records"
-	"mknet/mknetd/internal/subcmd"
 )
 
 // openState is the state of a stopped mknetd.

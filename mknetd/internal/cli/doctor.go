@@ -10,10 +10,10 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"mknet/internal/text/quote"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/doctor"
-	"mknet/mknetd/internal/quote"
-	"mknet/mknetd/internal/subcmd"
 )
 
 const doctorHelp = `Doctor diagnoses this host, and suggests a fix for each problem. It prints each cause

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"mknet/mknetd/internal/subcmd"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/tests/lab/suite"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/netns"
 	"mknet/mknetd/internal/doctor"
-	"mknet/mknetd/internal/kernel/netns"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"

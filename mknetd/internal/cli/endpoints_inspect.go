@@ -10,10 +10,10 @@ import (
 	"slices"
 	"strings"
 
+	"mknet/internal/linux/netns"
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
-	"mknet/mknetd/internal/quote"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
 )

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/mknetd/internal/subcmd"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/spec/usage"
 )
 

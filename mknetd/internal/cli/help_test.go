@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/mknetd/internal/subcmd"
+	"mknet/mknetd/internal/cli/subcmd"
 )
 
 // leaves returns the commands that help shows and that do work, by their words.

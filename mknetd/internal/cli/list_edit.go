@@ -10,11 +10,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/internal/traits"
+	"mknet/internal/text/quote"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
-	"mknet/mknetd/internal/quote"
-	"mknet/mknetd/internal/subcmd"
+	"mknet/mknetd/internal/traits"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"

@@ -7,8 +7,8 @@ import (
 	"syscall"
 	"testing"
 
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/config"
-	"mknet/mknetd/internal/subcmd"
 )
 
 func TestJournalGetsPriorities(t *testing.T) {

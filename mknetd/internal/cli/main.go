@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"os"
 
+	"mknet/internal/sandbox"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/containers/podman"
 	"mknet/mknetd/internal/dhcp"
 	"mknet/mknetd/internal/names/dockerdns"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/run/caller"
-	"mknet/mknetd/internal/sandbox"
-	"mknet/mknetd/internal/subcmd"
 	"mknet/spec/version"
 )
 

@@ -7,8 +7,8 @@ import (
 	"io"
 	"strings"
 
-	"mknet/mknetd/internal/quote"
-	"mknet/mknetd/internal/subcmd"
+	"mknet/internal/text/quote"
+	"mknet/mknetd/internal/cli/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/policy"
 	"mknet/spec/textfile"

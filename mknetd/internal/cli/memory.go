@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/system/cgroup"
+	"mknet/internal/linux/cgroup"
 )
 
 // heedMemoryLimit makes the garbage collector work harder near a memory limit. Go knows

@@ -11,11 +11,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/internal/linux/capability"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/daemon"
 	"mknet/mknetd/internal/names/resolver"
-	"mknet/mknetd/internal/subcmd"
-	"mknet/mknetd/internal/system/capability"
 )
 
 const namesHelp = `Names runs the resolver. If an endpoint's policy has domain names, the resolver

@@ -11,10 +11,10 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/containers/networkfile"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
-	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/run"
 	"mknet/mknetd/internal/run/caller"
 	"mknet/mknetd/internal/run/listfile"

@@ -13,10 +13,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/internal/text/quote"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/policy/policydir"
-	"mknet/mknetd/internal/quote"
-	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"

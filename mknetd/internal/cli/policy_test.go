@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"mknet/mknetd/internal/subcmd"
+	"mknet/mknetd/internal/cli/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/mknetd/internal/subcmd"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/spec/api"
 	"mknet/spec/client"
 )

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 
-	"mknet/internal/traits"
-	"mknet/mknetd/internal/quote"
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/records"
+	"mknet/mknetd/internal/traits"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/term"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/text/lazyre"
 )
 
 // layout colours these words.

@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/internal/linux/capability"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/daemon"
 	"mknet/mknetd/internal/legacy/compat"
-	"mknet/mknetd/internal/subcmd"
-	"mknet/mknetd/internal/system/capability"
 	"mknet/spec/usage"
 )
 

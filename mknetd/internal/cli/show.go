@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"sigs.k8s.io/yaml"
 
-	"mknet/mknetd/internal/quote"
+	"mknet/internal/text/quote"
 )
 
 // output is the value of flag -o. "wide" is the table with all that it has, and is never wrapped.

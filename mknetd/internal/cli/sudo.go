@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/run/caller"
-	"mknet/mknetd/internal/subcmd"
 )
 
 // forCaller is the first argument of a command that repeatBySudo has started. Main gives the

@@ -3,10 +3,10 @@ package cli
 import (
 	"context"
 
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/flows/advice"
 	"mknet/mknetd/internal/flows/suggest"
 	"mknet/mknetd/internal/policy/lists"
-	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 )

@@ -13,8 +13,8 @@ import (
 
 	"golang.org/x/term"
 
+	"mknet/internal/text/quote"
 	"mknet/internal/wakeup"
-	"mknet/mknetd/internal/quote"
 )
 
 // Control sequences of a terminal.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/mknetd/internal/quote"
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/trace"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"

@@ -7,9 +7,9 @@ import (
 	"net/netip"
 	"slices"
 
-	"mknet/internal/traits"
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/policy/lists"
-	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/traits"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/policy"

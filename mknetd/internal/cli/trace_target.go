@@ -8,9 +8,9 @@ import (
 	"net/netip"
 	"strings"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/text/lazyre"
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/policy/allowlist"
-	"mknet/mknetd/internal/quote"
 	specapi "mknet/spec/api"
 	"mknet/spec/policy"
 )

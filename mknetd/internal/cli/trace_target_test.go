@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"mknet/mknetd/internal/subcmd"
+	"mknet/mknetd/internal/cli/subcmd"
 )
 
 func TestTraceTargets(t *testing.T) {

@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/internal/linux/capability"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/kernel/datapath"
-	"mknet/mknetd/internal/subcmd"
-	"mknet/mknetd/internal/system/capability"
 )
 
 func (p *Program) verifierCommand() *cobra.Command {

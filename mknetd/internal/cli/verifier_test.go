@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/kernel/datapath"
-	"mknet/mknetd/internal/subcmd"
 )
 
 func TestVerifierCheck(t *testing.T) {

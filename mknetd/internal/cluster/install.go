@@ -13,7 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"mknet/internal/atomicfile"
+	"mknet/internal/linux/atomicfile"
 	"mknet/mknetd/internal/kernel/tunnel"
 	"mknet/spec/api"
 )

@@ -17,7 +17,7 @@ import (
 
 	"github.com/agnivade/levenshtein"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/text/lazyre"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/textfile"

@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"mknet/mknetd/internal/nat64"
+	"mknet/mknetd/internal/kernel/nat64"
 )
 
 // metadata6 are the IPv6 addresses of the clouds' metadata services.

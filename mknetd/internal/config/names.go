@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"time"
 
-	"mknet/mknetd/internal/system/hostdns"
+	"mknet/internal/linux/hostdns"
 )
 
 const (

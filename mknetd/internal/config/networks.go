@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"mknet/mknetd/internal/nat64"
+	"mknet/mknetd/internal/kernel/nat64"
 )
 
 const (

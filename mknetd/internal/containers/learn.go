@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/text/lazyre"
 	"mknet/mknetd/internal/containers/wanted"
 	"mknet/mknetd/internal/flows/flowlog"
 	"mknet/mknetd/internal/flows/suggest"

@@ -4,12 +4,12 @@ import (
 	"context"
 	"time"
 
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/containers/wanted"
 	"mknet/mknetd/internal/flows/suggest"
 	nodepolicy "mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/policydir"
-	"mknet/mknetd/internal/quote"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

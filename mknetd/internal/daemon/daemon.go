@@ -16,7 +16,7 @@ import (
 	"net/netip"
 	"sync"
 
-	"mknet/internal/uptime"
+	"mknet/internal/linux/uptime"
 	"mknet/mknetd/internal/api"
 	"mknet/mknetd/internal/cluster"
 	"mknet/mknetd/internal/cluster/claims"

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"syscall"
 
-	"mknet/internal/traits"
 	"mknet/mknetd/internal/containers"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/mknetd/internal/traits"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

@@ -7,7 +7,7 @@ import (
 	"runtime/debug"
 	"time"
 
-	"mknet/internal/sdnotify"
+	"mknet/internal/linux/sdnotify"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/restart"
 	"mknet/spec/version"

@@ -5,13 +5,13 @@ import (
 	"log/slog"
 	"net/netip"
 
+	"mknet/internal/linux/capability"
 	"mknet/mknetd/internal/api"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/engine"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/legacy/compat"
 	"mknet/mknetd/internal/names/resolver"
-	"mknet/mknetd/internal/system/capability"
 	"mknet/mknetd/internal/trace"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"log/slog"
 
-	"mknet/internal/uptime"
+	"mknet/internal/linux/uptime"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/legacy/migrate"
 	"mknet/mknetd/internal/records"

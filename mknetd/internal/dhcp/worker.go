@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/system/confined"
+	"mknet/internal/linux/confined"
 )
 
 // WorkerName is the argv[0] with which cli.Main calls Work.

@@ -5,9 +5,9 @@ package doctor
 import (
 	"slices"
 
+	"mknet/internal/text/cure"
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/config"
-	"mknet/mknetd/internal/cure"
-	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/restart"
 	"mknet/spec/endpoint"
 )

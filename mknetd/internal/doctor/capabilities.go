@@ -3,7 +3,7 @@ package doctor
 import (
 	"slices"
 
-	"mknet/mknetd/internal/system/capability"
+	"mknet/internal/linux/capability"
 )
 
 // needCapabilities are the checks that would blame the kernel for a missing capability.

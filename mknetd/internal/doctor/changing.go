@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"mknet/mknetd/internal/cure"
+	"mknet/internal/text/cure"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"

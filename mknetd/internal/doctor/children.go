@@ -7,11 +7,11 @@ import (
 	"sync"
 	"time"
 
-	"mknet/internal/offline"
-	"mknet/mknetd/internal/cure"
-	"mknet/mknetd/internal/quote"
+	"mknet/internal/link/offline"
+	"mknet/internal/linux/process"
+	"mknet/internal/text/cure"
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/records"
-	"mknet/mknetd/internal/system/process"
 	"mknet/spec/endpoint"
 )
 

@@ -14,10 +14,10 @@ import (
 	"strings"
 	"time"
 
+	"mknet/internal/text/cure"
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/config"
-	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/kernel/tc"
-	"mknet/mknetd/internal/quote"
 	"mknet/spec/api"
 )
 

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"mknet/mk-cni/review"
+	"mknet/internal/cniconfig"
+	"mknet/internal/text/cure"
 	"mknet/mknetd/internal/config"
-	"mknet/mknetd/internal/cure"
 )
 
 // cniFiles leaves out backups, which no runtime reads. dir may be a pattern.
@@ -43,7 +43,7 @@ func badKeys(file string, text []byte) (found []Finding) {
 		found = one(file+" "+err.Error(), "correct it, and start its containers again: "+cure.Edit(file))
 	}
 	for _, entry := range ourEntries(text) {
-		refused, ignored := review.Entry(entry)
+		refused, ignored := cniconfig.Review(entry)
 		if len(refused) > 0 {
 			found = append(found, Finding{
 				What: fmt.Sprintf("mk-cni refuses each ADD with %s: %s", file, strings.Join(refused, "; ")),

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"time"
 
+	"mknet/internal/text/cure"
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/config"
-	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/records"
 	"mknet/mknetd/internal/restart"
 	"mknet/spec/api"

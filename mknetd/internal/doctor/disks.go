@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/cure"
-	"mknet/mknetd/internal/quote"
+	"mknet/internal/text/cure"
+	"mknet/internal/text/quote"
 	"mknet/spec/delqueue"
 )
 

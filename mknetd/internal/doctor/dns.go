@@ -12,8 +12,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/hostdns"
 	"mknet/mknetd/internal/kernel/datapath"
-	"mknet/mknetd/internal/system/hostdns"
 	"mknet/spec/endpoint"
 )
 

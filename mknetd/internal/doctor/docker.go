@@ -6,10 +6,10 @@ import (
 	"maps"
 	"slices"
 
+	"mknet/internal/text/cure"
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/containers"
 	"mknet/mknetd/internal/containers/docker"
-	"mknet/mknetd/internal/cure"
-	"mknet/mknetd/internal/quote"
 )
 
 func checkDocker(ctx context.Context, n *Input) (found []Finding) {

@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
+	"mknet/internal/linux/hostvsock"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/kernel/firewall"
-	"mknet/mknetd/internal/kernel/hostvsock"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/spec/api"

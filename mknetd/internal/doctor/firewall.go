@@ -7,10 +7,10 @@ import (
 	"os/exec"
 	"slices"
 
-	"mknet/mknetd/internal/cure"
+	"mknet/internal/text/cure"
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 )

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"mknet/mknetd/internal/cure"
+	"mknet/internal/text/cure"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/spec/endpoint"
 )

@@ -5,7 +5,7 @@ import (
 	"os/exec"
 	"strings"
 
-	"mknet/mknetd/internal/cure"
+	"mknet/internal/text/cure"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/spec/api"
 )

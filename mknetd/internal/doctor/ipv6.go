@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 
-	"mknet/mknetd/internal/cure"
+	"mknet/internal/text/cure"
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/records"
 	"mknet/mknetd/internal/restart"
 	"mknet/spec/endpoint"

@@ -18,10 +18,10 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/cure"
+	"mknet/internal/linux/netns"
+	"mknet/internal/text/cure"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/firewall"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

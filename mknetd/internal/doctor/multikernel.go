@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/cure"
+	"mknet/internal/text/cure"
 )
 
 // multikernelDir exists only on a kernel with CONFIG_MULTIKERNEL. Other hosts reach their

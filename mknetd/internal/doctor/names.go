@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/cure"
+	"mknet/internal/text/cure"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/records"

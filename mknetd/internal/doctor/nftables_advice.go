@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"mknet/internal/lazyre"
-	"mknet/mknetd/internal/cure"
+	"mknet/internal/text/cure"
+	"mknet/internal/text/lazyre"
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/kernel/nft"
-	"mknet/mknetd/internal/quote"
 	"mknet/spec/endpoint"
 )
 

@@ -14,12 +14,12 @@ import (
 	"strings"
 	"time"
 
-	"mknet/internal/lazyre"
-	"mknet/mknetd/internal/cure"
+	"mknet/internal/text/cure"
+	"mknet/internal/text/lazyre"
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/firewall"
-	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 )

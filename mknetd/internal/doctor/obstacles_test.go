@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"mknet/internal/linux/hostvsock"
 	"mknet/mknetd/internal/config"
-	"mknet/mknetd/internal/kernel/hostvsock"
 	"mknet/mknetd/internal/restart"
 	"mknet/spec/api"
 	"mknet/spec/delqueue"

@@ -10,10 +10,10 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/ipnet"
-	"mknet/mknetd/internal/cure"
+	"mknet/internal/linux/ipnet"
+	"mknet/internal/text/cure"
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/quote"
 	"mknet/spec/endpoint"
 )
 

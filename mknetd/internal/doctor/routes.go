@@ -11,8 +11,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/cure"
-	"mknet/mknetd/internal/quote"
+	"mknet/internal/text/cure"
+	"mknet/internal/text/quote"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

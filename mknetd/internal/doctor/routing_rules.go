@@ -13,9 +13,9 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/ipnet"
-	"mknet/internal/nldump"
-	"mknet/mknetd/internal/system/nlio"
+	"mknet/internal/linux/ipnet"
+	"mknet/internal/linux/nldump"
+	"mknet/internal/linux/nlio"
 	"mknet/spec/endpoint"
 )
 

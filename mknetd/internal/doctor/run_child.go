@@ -5,7 +5,7 @@ import (
 	"context"
 	"strings"
 
-	"mknet/mknetd/internal/child/preset"
+	"mknet/internal/child/preset"
 )
 
 // checkRunChild names each part that `mknetd run --child` would miss, and a file server that is too old.

@@ -10,10 +10,10 @@ import (
 	"path/filepath"
 	"time"
 
-	"mknet/internal/offline"
+	"mknet/internal/link/offline"
+	"mknet/internal/linux/netns"
+	"mknet/internal/linux/process"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
-	"mknet/mknetd/internal/system/process"
 	"mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"

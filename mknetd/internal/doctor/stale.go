@@ -13,7 +13,7 @@ import (
 	"slices"
 	"strings"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/text/lazyre"
 	"mknet/mknetd/internal/restart"
 	"mknet/spec/version"
 )

@@ -9,8 +9,8 @@ import (
 	"os"
 	"slices"
 
+	"mknet/internal/linux/hostdns"
 	"mknet/mknetd/internal/records"
-	"mknet/mknetd/internal/system/hostdns"
 	"mknet/spec/endpoint"
 )
 

@@ -12,10 +12,10 @@ import (
 	"github.com/prometheus/procfs"
 	"github.com/vishvananda/netlink"
 
-	"mknet/mknetd/internal/cure"
+	"mknet/internal/linux/netns"
+	"mknet/internal/text/cure"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/kernel/tc"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"

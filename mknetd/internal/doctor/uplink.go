@@ -9,9 +9,9 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"mknet/mknetd/internal/cure"
+	"mknet/internal/text/cure"
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/quote"
 	"mknet/spec/endpoint"
 )
 

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"sync"
 
-	"mknet/mknetd/internal/cure"
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/linux/netns"
+	"mknet/internal/text/cure"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 )

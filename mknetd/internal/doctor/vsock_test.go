@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"mknet/mknetd/internal/kernel/hostvsock"
+	"mknet/internal/linux/hostvsock"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 )

@@ -6,7 +6,7 @@ import (
 	"log/slog"
 	"os"
 
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/linux/netns"
 	"mknet/spec/api"
 	"mknet/spec/crash"
 	"mknet/spec/endpoint"

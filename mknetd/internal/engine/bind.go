@@ -10,7 +10,7 @@ import (
 	"os"
 	"time"
 
-	"mknet/mknetd/internal/system/process"
+	"mknet/internal/linux/process"
 	"mknet/spec/api"
 	"mknet/spec/crash"
 	"mknet/spec/endpoint"

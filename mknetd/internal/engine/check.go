@@ -7,8 +7,8 @@ import (
 	"log/slog"
 	"slices"
 
+	"mknet/internal/linux/netns"
 	"mknet/mknetd/internal/kernel"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/metrics"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/api"

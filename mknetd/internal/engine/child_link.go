@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 
-	"mknet/internal/offline"
-	"mknet/mknetd/internal/system/process"
+	"mknet/internal/link/offline"
+	"mknet/internal/linux/process"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

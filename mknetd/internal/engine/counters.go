@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"mknet/internal/watch"
+	"mknet/internal/link/watch"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/pump"

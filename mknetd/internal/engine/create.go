@@ -10,10 +10,10 @@ import (
 	"os"
 	"strings"
 
+	"mknet/internal/linux/netns"
 	"mknet/mknetd/internal/kernel"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
 	"mknet/spec/crash"

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"mknet/internal/linux/netns"
 	"mknet/mknetd/internal/kernel"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"

@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
+	"mknet/internal/linux/netns"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 )

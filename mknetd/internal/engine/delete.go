@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"mknet/internal/traits"
-	"mknet/internal/uptime"
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/linux/netns"
+	"mknet/internal/linux/uptime"
+	"mknet/mknetd/internal/traits"
 	"mknet/spec/api"
 	"mknet/spec/crash"
 	"mknet/spec/delqueue"

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"mknet/internal/traits"
+	"mknet/mknetd/internal/traits"
 	"mknet/spec/api"
 	"mknet/spec/delqueue"
 	"mknet/spec/endpoint"

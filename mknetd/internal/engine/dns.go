@@ -11,12 +11,12 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"mknet/internal/resolvconf"
+	"mknet/internal/link/watch"
+	"mknet/internal/linux/hostdns"
+	"mknet/internal/linux/resolvconf"
 	"mknet/internal/wakeup"
-	"mknet/internal/watch"
 	"mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/system/filewatch"
-	"mknet/mknetd/internal/system/hostdns"
 	"mknet/spec/endpoint"
 )
 

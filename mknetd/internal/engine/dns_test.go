@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"mknet/internal/resolvconf"
+	"mknet/internal/linux/resolvconf"
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"

@@ -5,14 +5,14 @@ import (
 	"errors"
 	"slices"
 
-	"mknet/internal/procsys"
-	"mknet/internal/published"
+	"mknet/internal/linux/netns"
+	"mknet/internal/linux/procsys"
 	"mknet/mknetd/internal/kernel"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/policy/enforcer"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/mknetd/internal/records/published"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"mknet/internal/uptime"
+	"mknet/internal/linux/uptime"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/dhcp"
 	"mknet/mknetd/internal/host"

@@ -7,8 +7,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/process"
 	"mknet/mknetd/internal/records"
-	"mknet/mknetd/internal/system/process"
 	"mknet/spec/crash"
 	"mknet/spec/endpoint"
 )

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/system/process"
+	"mknet/internal/linux/process"
 	"mknet/spec/endpoint"
 )
 

@@ -7,8 +7,8 @@ import (
 	"os"
 	"slices"
 
+	"mknet/internal/linux/netns"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/api"
 	"mknet/spec/delqueue"
 	"mknet/spec/endpoint"

@@ -12,7 +12,7 @@ import (
 
 	"github.com/cilium/ebpf"
 
-	"mknet/internal/uptime"
+	"mknet/internal/linux/uptime"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/flows"
 	"mknet/mknetd/internal/host"

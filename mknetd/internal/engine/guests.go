@@ -3,8 +3,8 @@ package engine
 import (
 	"context"
 
+	"mknet/internal/linux/netns"
 	"mknet/mknetd/internal/kernel"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/endpoint"
 )
 

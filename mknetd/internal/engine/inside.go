@@ -4,10 +4,10 @@ import (
 	"context"
 	"log/slog"
 
-	"mknet/internal/traits"
+	"mknet/internal/linux/netns"
 	"mknet/mknetd/internal/kernel"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/mknetd/internal/traits"
 	"mknet/spec/endpoint"
 )
 

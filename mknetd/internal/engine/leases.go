@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"mknet/internal/uptime"
+	"mknet/internal/linux/uptime"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/ipam"
 	"mknet/mknetd/internal/kernel/links"

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"mknet/mknetd/internal/kernel/netns"
-	"mknet/mknetd/internal/system/process"
+	"mknet/internal/linux/netns"
+	"mknet/internal/linux/process"
 	"mknet/spec/endpoint"
 )
 

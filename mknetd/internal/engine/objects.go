@@ -10,9 +10,9 @@ import (
 	"strings"
 	"sync"
 
+	"mknet/internal/linux/netns"
 	"mknet/mknetd/internal/kernel"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/crash"
 	"mknet/spec/endpoint"
 )

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"mknet/internal/linux/process"
 	"mknet/mknetd/internal/records"
-	"mknet/mknetd/internal/system/process"
 	"mknet/spec/endpoint"
 )
 

@@ -3,7 +3,7 @@ package engine
 import (
 	"context"
 
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/linux/netns"
 	"mknet/spec/api"
 	"mknet/spec/crash"
 	"mknet/spec/endpoint"

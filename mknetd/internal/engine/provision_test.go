@@ -5,8 +5,8 @@ import (
 	"errors"
 	"testing"
 
+	"mknet/internal/linux/netns"
 	"mknet/mknetd/internal/api/lineapi"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"time"
 
-	"mknet/internal/uptime"
+	"mknet/internal/linux/netns"
+	"mknet/internal/linux/uptime"
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/firewall"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 )

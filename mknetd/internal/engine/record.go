@@ -9,14 +9,14 @@ import (
 	"net/netip"
 	"os"
 
-	"mknet/internal/uptime"
+	"mknet/internal/linux/hostdns"
+	"mknet/internal/linux/netns"
+	"mknet/internal/linux/uptime"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/host"
 	"mknet/mknetd/internal/ipam"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/policy/lists"
-	"mknet/mknetd/internal/system/hostdns"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

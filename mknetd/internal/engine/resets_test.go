@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"mknet/internal/procsys"
+	"mknet/internal/linux/procsys"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/metrics"
 	"mknet/spec/endpoint"

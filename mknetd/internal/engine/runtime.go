@@ -8,8 +8,8 @@ import (
 	"os"
 	"time"
 
+	"mknet/internal/linux/netns"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

@@ -3,7 +3,7 @@ package engine
 import (
 	"fmt"
 
-	"mknet/mknetd/internal/system/process"
+	"mknet/internal/linux/process"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"mknet/internal/uptime"
+	"mknet/internal/linux/uptime"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/flows"
 	"mknet/mknetd/internal/host"

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"net/netip"
 
-	"mknet/internal/watch"
+	"mknet/internal/link/watch"
+	"mknet/internal/linux/netns"
 	"mknet/mknetd/internal/kernel/datapath"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/policy/enforcer"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"

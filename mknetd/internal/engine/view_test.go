@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"mknet/internal/offline"
+	"mknet/internal/link/offline"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"

@@ -8,12 +8,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/published"
-	"mknet/internal/traits"
 	"mknet/mknetd/internal/kernel"
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/records/published"
+	"mknet/mknetd/internal/traits"
 	"mknet/spec/endpoint"
 )
 

@@ -12,11 +12,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/traits"
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/firewall"
+	"mknet/mknetd/internal/traits"
 	"mknet/spec/endpoint"
 	"mknet/spec/privdir"
 )

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"sync"
 
-	"mknet/internal/traits"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/kernel"
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/traits"
 	"mknet/spec/endpoint"
 )
 

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 
+	"mknet/internal/linux/hostdns"
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
-	"mknet/mknetd/internal/quote"
-	"mknet/mknetd/internal/system/hostdns"
 	"mknet/spec/endpoint"
 	spec "mknet/spec/policy"
 )

@@ -5,11 +5,11 @@ import (
 	"net/netip"
 	"slices"
 
-	"mknet/internal/traits"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/policydir"
+	"mknet/mknetd/internal/traits"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	spec "mknet/spec/policy"

@@ -11,11 +11,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/traits"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/policy/enforcer"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/policydir"
+	"mknet/mknetd/internal/traits"
 	"mknet/spec/endpoint"
 	spec "mknet/spec/policy"
 )

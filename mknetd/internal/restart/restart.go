@@ -14,8 +14,8 @@ import (
 	"slices"
 	"strings"
 
+	"mknet/internal/linux/netns"
 	"mknet/mknetd/internal/config"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 	"mknet/spec/privdir"

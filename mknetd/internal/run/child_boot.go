@@ -8,9 +8,9 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/child/initrd"
-	"mknet/mknetd/internal/child/launchers"
-	"mknet/mknetd/internal/child/preset"
+	"mknet/internal/child/initrd"
+	"mknet/internal/child/launchers"
+	"mknet/internal/child/preset"
 )
 
 // bootFiles returns the kernel of --kernel and an archive for it, by their marks. Both are in memory, where the

@@ -12,12 +12,12 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/child"
-	"mknet/mknetd/internal/child/check"
-	"mknet/mknetd/internal/child/preset"
+	"mknet/internal/child"
+	"mknet/internal/child/check"
+	"mknet/internal/child/preset"
+	"mknet/internal/job/exitstatus"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/run/caller"
-	"mknet/mknetd/internal/subcmd"
-	"mknet/mknetd/internal/system/exitstatus"
 )
 
 const childCheckHelp = `Check tests whether this host and a launcher can give child kernels a network. It

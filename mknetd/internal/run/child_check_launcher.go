@@ -10,10 +10,10 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"mknet/internal/child"
+	"mknet/internal/child/check"
+	"mknet/internal/child/preset"
 	jobs "mknet/internal/job"
-	"mknet/mknetd/internal/child"
-	"mknet/mknetd/internal/child/check"
-	"mknet/mknetd/internal/child/preset"
 )
 
 // checkLauncher makes the machines of `mknetd child check`, in the way of `child run`.

@@ -10,10 +10,10 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/child/shellwords"
 	jobs "mknet/internal/job"
-	"mknet/internal/workload"
-	"mknet/mknetd/internal/child/shellwords"
-	"mknet/mknetd/internal/sandbox"
+	"mknet/internal/job/workload"
+	"mknet/internal/sandbox"
 )
 
 // execFlags describe the job of `mknetd child run`, and the machine that it gets from this host.

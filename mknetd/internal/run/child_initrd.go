@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"mknet/mknetd/internal/child/initrd"
-	"mknet/mknetd/internal/child/preset"
-	"mknet/mknetd/internal/subcmd"
+	"mknet/internal/child/initrd"
+	"mknet/internal/child/preset"
+	"mknet/mknetd/internal/cli/subcmd"
 )
 
 const childInitrdHelp = `Initrd writes an initramfs for a child kernel to standard output. It has mk-agent as

@@ -9,13 +9,13 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"mknet/mknetd/internal/child"
-	"mknet/mknetd/internal/cure"
+	"mknet/internal/child"
+	"mknet/internal/job/exitstatus"
+	"mknet/internal/job/shutdown"
+	"mknet/internal/linux/capability"
+	"mknet/internal/text/cure"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/run/caller"
-	"mknet/mknetd/internal/subcmd"
-	"mknet/mknetd/internal/system/capability"
-	"mknet/mknetd/internal/system/exitstatus"
-	"mknet/mknetd/internal/system/shutdown"
 	"mknet/spec/endpoint"
 )
 

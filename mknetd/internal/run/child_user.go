@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"mknet/internal/workload"
+	"mknet/internal/job/workload"
 )
 
 // chooseAccounts sets the users of a strict job, and returns its variables. --user root changes only the user in the

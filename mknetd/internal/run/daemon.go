@@ -6,7 +6,7 @@ import (
 	"os"
 	"time"
 
-	"mknet/mknetd/internal/cure"
+	"mknet/internal/text/cure"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/spec/client"
 )

@@ -3,7 +3,7 @@ package run
 import (
 	"os"
 
-	"mknet/mknetd/internal/system/hostdns"
+	"mknet/internal/linux/hostdns"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

@@ -7,8 +7,8 @@ import (
 	"os"
 	"strings"
 
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/policy/lists"
-	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"

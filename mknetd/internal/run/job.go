@@ -3,9 +3,9 @@ package run
 import (
 	"os"
 
-	"mknet/internal/loopback"
-	"mknet/mknetd/internal/subcmd"
-	"mknet/mknetd/internal/system/exitstatus"
+	"mknet/internal/job/exitstatus"
+	"mknet/internal/linux/loopback"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/spec/endpoint"
 )
 

@@ -8,8 +8,8 @@ import (
 	"io"
 	"strings"
 
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/flows/suggest"
-	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/run/report"
 	"mknet/spec/client"
 )

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"sync"
 
+	"mknet/internal/job/exitstatus"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/flows/advice"
 	"mknet/mknetd/internal/run/report"
-	"mknet/mknetd/internal/subcmd"
-	"mknet/mknetd/internal/system/exitstatus"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
 )

@@ -10,11 +10,11 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"mknet/internal/text/quote"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
-	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/run/listfile"
-	"mknet/mknetd/internal/subcmd"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )

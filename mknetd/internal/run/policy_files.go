@@ -6,11 +6,11 @@ import (
 	"os"
 	"path/filepath"
 
+	"mknet/internal/text/quote"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
-	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/run/listfile"
-	"mknet/mknetd/internal/subcmd"
 )
 
 // addFiles reads the files of -f and --learn-into.

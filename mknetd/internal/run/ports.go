@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"mknet/internal/loopback"
+	"mknet/internal/linux/loopback"
 	"mknet/mknetd/internal/policy/localports"
 	"mknet/mknetd/internal/run/caller"
 	"mknet/mknetd/internal/run/jobports"

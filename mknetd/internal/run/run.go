@@ -8,10 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/internal/job/exitstatus"
+	"mknet/internal/sandbox"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/run/caller"
-	"mknet/mknetd/internal/sandbox"
-	"mknet/mknetd/internal/subcmd"
-	"mknet/mknetd/internal/system/exitstatus"
 )
 
 const runHelp = `Run gives a command a network of its own. The command reaches only the domains that

@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/lazyre"
-	"mknet/mknetd/internal/quote"
-	"mknet/mknetd/internal/sandbox"
+	"mknet/internal/sandbox"
+	"mknet/internal/text/lazyre"
+	"mknet/internal/text/quote"
 	specapi "mknet/spec/api"
 )
 

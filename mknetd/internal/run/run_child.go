@@ -14,13 +14,13 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"mknet/mknetd/internal/child/preset"
-	"mknet/mknetd/internal/child/shellwords"
+	"mknet/internal/child/preset"
+	"mknet/internal/child/shellwords"
+	"mknet/internal/job/exitstatus"
+	"mknet/internal/linux/capability"
+	"mknet/internal/sandbox"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/run/caller"
-	"mknet/mknetd/internal/sandbox"
-	"mknet/mknetd/internal/subcmd"
-	"mknet/mknetd/internal/system/capability"
-	"mknet/mknetd/internal/system/exitstatus"
 	"mknet/spec/endpoint"
 )
 

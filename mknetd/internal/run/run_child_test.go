@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"mknet/mknetd/internal/child/preset"
+	"mknet/internal/child/preset"
 )
 
 func samplePreset(noKVM error) childPreset {

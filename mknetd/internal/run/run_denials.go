@@ -5,11 +5,11 @@ import (
 	"slices"
 	"time"
 
-	"mknet/internal/livefile"
-	"mknet/internal/loopback"
+	"mknet/internal/job/livefile"
+	"mknet/internal/linux/loopback"
+	"mknet/internal/sandbox"
 	"mknet/mknetd/internal/run/jobports"
 	"mknet/mknetd/internal/run/report"
-	"mknet/mknetd/internal/sandbox"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 )

@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/lazyre"
-	"mknet/internal/resolvconf"
-	"mknet/mknetd/internal/quote"
+	"mknet/internal/linux/resolvconf"
+	"mknet/internal/text/lazyre"
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/run/caller"
 	"mknet/spec/endpoint"
 )

@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"mknet/internal/sandbox"
+	"mknet/internal/sandbox/secrets"
 	"mknet/mknetd/internal/run/caller"
-	"mknet/mknetd/internal/sandbox"
-	"mknet/mknetd/internal/sandbox/secrets"
 )
 
 // strictFlags confine the files and sockets of the command of `mknetd run`.

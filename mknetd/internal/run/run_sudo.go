@@ -8,11 +8,11 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"mknet/internal/workload"
-	"mknet/mknetd/internal/quote"
+	"mknet/internal/job/workload"
+	"mknet/internal/sandbox"
+	"mknet/internal/text/quote"
+	"mknet/mknetd/internal/cli/subcmd"
 	"mknet/mknetd/internal/run/caller"
-	"mknet/mknetd/internal/sandbox"
-	"mknet/mknetd/internal/subcmd"
 )
 
 // callerFlag tells root's process of `mknetd run` where the user's process waits.

@@ -8,9 +8,9 @@ import (
 	"os/signal"
 	"syscall"
 
-	"mknet/mknetd/internal/subcmd"
-	"mknet/mknetd/internal/system/exitstatus"
-	"mknet/mknetd/internal/system/shutdown"
+	"mknet/internal/job/exitstatus"
+	"mknet/internal/job/shutdown"
+	"mknet/mknetd/internal/cli/subcmd"
 )
 
 // withQueue runs a job with a queue before its standard error. After the job's cleanup it waits for the reader.

@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"mknet/internal/inetsum"
+	"mknet/internal/link/inetsum"
 	"mknet/spec/policy"
 )
 

@@ -17,11 +17,11 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/linux/nlio"
+	"mknet/internal/text/lazyre"
+	"mknet/internal/text/quote"
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel/nft"
-	"mknet/mknetd/internal/quote"
-	"mknet/mknetd/internal/system/nlio"
 	"mknet/spec/endpoint"
 )
 

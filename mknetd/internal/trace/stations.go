@@ -7,11 +7,11 @@ import (
 	"slices"
 	"strings"
 
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/datapath/table"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/mknetd/internal/policy/kubepod"
-	"mknet/mknetd/internal/quote"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"

@@ -17,8 +17,8 @@ import (
 	"strings"
 	"time"
 
+	"mknet/internal/linux/netns"
 	"mknet/mknetd/internal/kernel/datapath"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"

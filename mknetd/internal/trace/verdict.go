@@ -8,7 +8,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/quote"
+	"mknet/internal/text/quote"
 	"mknet/spec/api"
 )
 

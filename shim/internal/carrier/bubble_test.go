@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"mknet/internal/watch"
+	"mknet/internal/link/watch"
 	"mknet/shim/internal/binding"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"

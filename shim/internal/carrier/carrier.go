@@ -13,10 +13,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mknet/internal/idle"
 	"mknet/internal/job"
+	"mknet/internal/link/idle"
+	"mknet/internal/link/watch"
 	"mknet/internal/wakeup"
-	"mknet/internal/watch"
 	"mknet/shim/internal/binding"
 	data "mknet/shim/pump"
 	"mknet/shim/session"

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"mknet/internal/resolvconf"
+	"mknet/internal/linux/resolvconf"
 	"mknet/internal/wakeup"
 	"mknet/shim/internal/binding"
 	data "mknet/shim/pump"

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"mknet/internal/watch"
+	"mknet/internal/link/watch"
 	"mknet/spec/pump"
 	"mknet/tests/lab/netlab"
 )

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"mknet/internal/link/watch"
 	"mknet/internal/wakeup"
-	"mknet/internal/watch"
 	"mknet/spec/endpoint"
 )
 

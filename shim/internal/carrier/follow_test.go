@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"mknet/internal/idle"
+	"mknet/internal/link/idle"
+	"mknet/internal/link/watch"
 	"mknet/internal/wakeup"
-	"mknet/internal/watch"
 	"mknet/spec/endpoint"
 	"mknet/spec/pump"
 )

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"mknet/internal/watch"
+	"mknet/internal/link/watch"
 	"mknet/shim/internal/binding"
 	data "mknet/shim/pump"
 	"mknet/shim/session"

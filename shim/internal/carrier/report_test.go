@@ -6,7 +6,7 @@ import (
 	"sync"
 	"testing"
 
-	"mknet/internal/offline"
+	"mknet/internal/link/offline"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"

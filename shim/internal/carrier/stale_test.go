@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"mknet/internal/offline"
+	"mknet/internal/link/offline"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

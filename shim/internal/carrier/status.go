@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"mknet/internal/offline"
+	"mknet/internal/link/offline"
 	data "mknet/shim/pump"
 	"mknet/shim/session"
 	"mknet/shim/transport"

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"mknet/internal/offline"
+	"mknet/internal/link/offline"
 	data "mknet/shim/pump"
 	"mknet/shim/session"
 	"mknet/shim/transport"

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"mknet/internal/watch"
+	"mknet/internal/link/watch"
 	"mknet/shim/internal/binding"
 	"mknet/shim/transport"
 	"mknet/spec/endpoint"

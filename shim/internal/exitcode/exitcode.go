@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"mknet/internal/shimexit"
+	"mknet/internal/link/shimexit"
 	"mknet/shim/internal/binding"
 	"mknet/shim/internal/carrier"
 	data "mknet/shim/pump"

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/rawio"
+	"mknet/internal/linux/rawio"
 )
 
 // CongestionControl is that of Client and Server, whatever the machine's default is.

@@ -36,7 +36,7 @@ var (
 	inBacklog  = place{"shim/pump/backlog.go", "b.remove(b.longest()).release()"}
 	inPings    = place{"shim/pump/keepalive.go", "silent := make("}
 	inJobsEnd  = place{"mk-agent/internal/jobserver/server.go", "req := job.Request{Kind: job.End"}
-	inCrashEnd = place{"mknetd/internal/child/run.go", "return exitstatus.Crashed, nil"}
+	inCrashEnd = place{"internal/child/run.go", "return exitstatus.Crashed, nil"}
 )
 
 const (

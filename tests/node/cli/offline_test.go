@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"mknet/internal/offline"
+	"mknet/internal/link/offline"
 	"mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"

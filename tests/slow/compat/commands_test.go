@@ -148,7 +148,9 @@ func TestCNIKeys(t *testing.T) {
 		return err != nil && strings.Contains(string(out), key) && strings.Contains(string(out), "[[1]]")
 	}
 	for _, release := range releases {
-		keys := slices.DeleteFunc(namesIn(t, release, "mk-cni/internal/config", tableRow), func(key string) bool {
+		names := namesIn(t, release, "mk-cni/internal/config", tableRow) // until 0.8
+		names = append(names, namesIn(t, release, "internal/cniconfig", tableRow)...)
+		keys := slices.DeleteFunc(names, func(key string) bool {
 			return !reads(programs(t, release).CNI, key)
 		})
 		if len(keys) < 15 {

@@ -12,7 +12,7 @@ var others = []fault{
 	},
 	{
 		name:   "no file is synced",
-		file:   "internal/atomicfile/atomicfile.go",
+		file:   "internal/linux/atomicfile/atomicfile.go",
 		sound:  "if !r.Sync {",
 		faulty: "if true {",
 		pkg:    node + "lifecycle",

@@ -29,7 +29,7 @@ const (
 var areas = []area{
 	{
 		name:   "pump",
-		files:  []string{"shim/pump/*.go", "spec/pump/*.go", "internal/idle/*.go"},
+		files:  []string{"shim/pump/*.go", "spec/pump/*.go", "internal/link/idle/*.go"},
 		judges: []judge{{pkg: "shim/session"}, {pkg: "shim/pump"}},
 	},
 	{

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"time"
 
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/linux/netns"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

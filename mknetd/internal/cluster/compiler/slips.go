@@ -11,7 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/text/lazyre"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/text/lazyre"
 	"mknet/mknetd/internal/policy/kubepod"
 	"mknet/spec/api"
 )

@@ -13,7 +13,7 @@ import (
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/rest"
 
-	"mknet/mknetd/internal/system/hostdns"
+	"mknet/internal/linux/hostdns"
 	"mknet/spec/endpoint"
 )
 

@@ -14,11 +14,11 @@ import (
 	"os"
 	"slices"
 
-	"mknet/internal/published"
 	"mknet/mknetd/internal/containers/calls"
 	"mknet/mknetd/internal/containers/members"
 	"mknet/mknetd/internal/containers/store"
 	"mknet/mknetd/internal/containers/wanted"
+	"mknet/mknetd/internal/records/published"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"slices"
 
-	"mknet/internal/published"
 	"mknet/mknetd/internal/containers/wanted"
+	"mknet/mknetd/internal/records/published"
 )
 
 // With these settings a bridge has no DNAT, so the host's INPUT rules decide who reaches its published ports.

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"mknet/internal/published"
 	"mknet/mknetd/internal/containers/wanted"
+	"mknet/mknetd/internal/records/published"
 	"mknet/spec/api"
 )
 

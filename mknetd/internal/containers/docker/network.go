@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
-	"mknet/internal/traits"
 	"mknet/mknetd/internal/containers/store"
 	"mknet/mknetd/internal/containers/wanted"
+	"mknet/mknetd/internal/traits"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/privdir"

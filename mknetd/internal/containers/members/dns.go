@@ -5,9 +5,9 @@ import (
 	"os"
 	"slices"
 
+	"mknet/internal/linux/hostdns"
 	"mknet/mknetd/internal/names/dockerdns"
 	"mknet/mknetd/internal/policy/enforcer"
-	"mknet/mknetd/internal/system/hostdns"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )

@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/net/dns/dnsmessage"
 
+	"mknet/internal/linux/netns"
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/containers/wanted"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/policy"
 )

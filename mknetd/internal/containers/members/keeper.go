@@ -15,14 +15,14 @@ import (
 	"sync"
 	"time"
 
-	"mknet/internal/loopback"
-	"mknet/internal/published"
+	"mknet/internal/linux/loopback"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/containers/store"
 	"mknet/mknetd/internal/containers/wanted"
 	"mknet/mknetd/internal/names/dockerdns"
 	"mknet/mknetd/internal/policy/enforcer"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/mknetd/internal/records/published"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

@@ -8,13 +8,13 @@ import (
 	"maps"
 	"slices"
 
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/containers/networkfile"
 	"mknet/mknetd/internal/containers/store"
 	"mknet/mknetd/internal/containers/wanted"
 	nodepolicy "mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/policydir"
-	"mknet/mknetd/internal/quote"
 	"mknet/spec/api"
 	"mknet/spec/privdir"
 )

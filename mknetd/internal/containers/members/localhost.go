@@ -10,9 +10,9 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/loopback"
+	"mknet/internal/linux/loopback"
+	"mknet/internal/linux/netns"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/spec/endpoint"
 )

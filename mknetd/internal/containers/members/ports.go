@@ -11,12 +11,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/loopback"
-	"mknet/internal/published"
-	"mknet/internal/traits"
+	"mknet/internal/linux/loopback"
 	"mknet/mknetd/internal/containers/wanted"
 	"mknet/mknetd/internal/policy/enforcer"
 	"mknet/mknetd/internal/records"
+	"mknet/mknetd/internal/records/published"
+	"mknet/mknetd/internal/traits"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/loopback"
+	"mknet/internal/linux/loopback"
 )
 
 func TestOnlyAPortThatWasJustClosedIsAwaited(t *testing.T) {

@@ -13,10 +13,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/containers/wanted"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
-	"mknet/mknetd/internal/quote"
 	"mknet/spec/textfile"
 )
 

@@ -11,13 +11,13 @@ import (
 	"strings"
 	"sync"
 
-	"mknet/internal/published"
-	"mknet/internal/traits"
 	"mknet/mknetd/internal/containers/calls"
 	"mknet/mknetd/internal/containers/members"
 	"mknet/mknetd/internal/containers/wanted"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/names/dockerdns"
+	"mknet/mknetd/internal/records/published"
+	"mknet/mknetd/internal/traits"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

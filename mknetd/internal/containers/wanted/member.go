@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"mknet/internal/published"
+	"mknet/mknetd/internal/records/published"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

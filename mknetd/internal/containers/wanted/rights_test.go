@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"mknet/internal/published"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/mknetd/internal/records/published"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"

@@ -3,7 +3,7 @@ package wanted
 import (
 	"testing"
 
-	"mknet/internal/published"
+	"mknet/mknetd/internal/records/published"
 	"mknet/spec/endpoint"
 )
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/text/lazyre"
 	"mknet/spec/api"
 	"mknet/spec/textfile"
 )

@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/net/dns/dnsmessage"
 
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/kernel/datapath/flowring"
-	"mknet/mknetd/internal/quote"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"

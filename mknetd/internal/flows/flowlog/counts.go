@@ -3,8 +3,8 @@ package flowlog
 import (
 	"strings"
 
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/kernel/datapath/flowring"
-	"mknet/mknetd/internal/quote"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

@@ -7,9 +7,9 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/nldump"
-	"mknet/internal/procsys"
-	"mknet/mknetd/internal/system/nlio"
+	"mknet/internal/linux/nldump"
+	"mknet/internal/linux/nlio"
+	"mknet/internal/linux/procsys"
 )
 
 const settings = "net/netfilter/nf_conntrack_"

@@ -9,8 +9,8 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/nldump"
-	"mknet/mknetd/internal/system/nlio"
+	"mknet/internal/linux/nldump"
+	"mknet/internal/linux/nlio"
 )
 
 // GraceSeconds is how long an entry lives after Retire.

@@ -18,9 +18,9 @@ import (
 	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/nldump"
+	"mknet/internal/linux/nldump"
+	"mknet/internal/linux/nlio"
 	"mknet/mknetd/internal/kernel/datapath/bpf"
-	"mknet/mknetd/internal/system/nlio"
 )
 
 // walksPerSurvey is how many flushes must walk the table before Sightings reads it again, to

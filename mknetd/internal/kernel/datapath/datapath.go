@@ -19,11 +19,11 @@ import (
 	"github.com/cilium/ebpf/features"
 	"github.com/vishvananda/netlink"
 
-	"mknet/internal/procsys"
+	"mknet/internal/linux/netns"
+	"mknet/internal/linux/procsys"
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/datapath/pins"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/endpoint"
 )
 

@@ -10,11 +10,11 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/nldump"
+	"mknet/internal/linux/netns"
+	"mknet/internal/linux/nldump"
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
-	"mknet/mknetd/internal/nat64"
+	"mknet/mknetd/internal/kernel/nat64"
 	"mknet/spec/endpoint"
 )
 

@@ -4,8 +4,8 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 
-	"mknet/internal/traits"
 	"mknet/mknetd/internal/kernel/datapath/bpf"
+	"mknet/mknetd/internal/traits"
 	"mknet/spec/endpoint"
 )
 

@@ -11,10 +11,10 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/nldump"
+	"mknet/internal/linux/nldump"
+	"mknet/internal/linux/nlio"
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/system/nlio"
 )
 
 // FollowNeighbours tells bpf/scans.h which machines the host has found, until ctx ends. Without

@@ -12,7 +12,7 @@ import (
 
 	"github.com/cilium/ebpf"
 
-	"mknet/internal/procsys"
+	"mknet/internal/linux/procsys"
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/datapath/pins"
 	"mknet/mknetd/internal/kernel/datapath/table"

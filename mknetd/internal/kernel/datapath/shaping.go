@@ -9,10 +9,10 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/nldump"
+	"mknet/internal/linux/nldump"
+	"mknet/internal/linux/nlio"
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/system/nlio"
 )
 
 // Redirected packets skip the queueing disciplines of host links. Then bandwidth limits

@@ -11,10 +11,10 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/nlio"
 	"mknet/mknetd/internal/kernel/datapath/table"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/nft"
-	"mknet/mknetd/internal/system/nlio"
 	"mknet/spec/endpoint"
 )
 

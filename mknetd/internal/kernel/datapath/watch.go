@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/system/nlio"
+	"mknet/internal/linux/nlio"
 )
 
 // follow calls look at once and after each wanted report, until ctx ends. After an error it

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/text/lazyre"
 	"mknet/spec/endpoint"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/coreos/go-iptables/iptables"
 
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/linux/netns"
 	"mknet/spec/crash"
 	"mknet/spec/endpoint"
 )

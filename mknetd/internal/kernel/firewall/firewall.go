@@ -18,9 +18,9 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"mknet/mknetd/internal/batch"
+	"mknet/mknetd/internal/kernel/batch"
+	"mknet/mknetd/internal/kernel/nat64"
 	"mknet/mknetd/internal/kernel/nft"
-	"mknet/mknetd/internal/nat64"
 	"mknet/spec/endpoint"
 )
 

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/linux/nlio"
+	"mknet/internal/text/lazyre"
 	"mknet/mknetd/internal/kernel/nft"
-	"mknet/mknetd/internal/system/nlio"
 	"mknet/spec/endpoint"
 )
 

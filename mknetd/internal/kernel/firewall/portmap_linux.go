@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strconv"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/text/lazyre"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/spec/endpoint"
 )

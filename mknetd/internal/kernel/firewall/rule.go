@@ -3,7 +3,7 @@ package firewall
 import (
 	"strings"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/text/lazyre"
 )
 
 // rule is a rule as `iptables -S` prints it.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/text/lazyre"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/spec/endpoint"
 )

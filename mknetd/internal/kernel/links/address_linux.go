@@ -9,7 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/ipnet"
+	"mknet/internal/linux/ipnet"
 )
 
 // deviceAddress returns addr if the device has it, else the device's first address, or

@@ -9,7 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/nldump"
+	"mknet/internal/linux/nldump"
 	"mknet/mknetd/internal/kernel/tc"
 	"mknet/spec/endpoint"
 )

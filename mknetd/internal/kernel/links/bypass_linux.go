@@ -8,7 +8,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/nldump"
+	"mknet/internal/linux/nldump"
 	"mknet/spec/endpoint"
 )
 

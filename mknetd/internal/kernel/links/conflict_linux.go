@@ -8,8 +8,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/ipnet"
-	"mknet/internal/traits"
+	"mknet/internal/linux/ipnet"
+	"mknet/mknetd/internal/traits"
 	"mknet/spec/endpoint"
 )
 

@@ -6,7 +6,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/ipnet"
+	"mknet/internal/linux/ipnet"
 )
 
 // Destinations returns the networks to which the host has a route. It leaves out routes as wide as

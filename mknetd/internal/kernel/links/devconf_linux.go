@@ -11,9 +11,9 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/procsys"
-	"mknet/mknetd/internal/kernel/netns"
-	"mknet/mknetd/internal/system/nlio"
+	"mknet/internal/linux/netns"
+	"mknet/internal/linux/nlio"
+	"mknet/internal/linux/procsys"
 	"mknet/spec/endpoint"
 )
 

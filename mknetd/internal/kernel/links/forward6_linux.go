@@ -10,8 +10,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"mknet/internal/procsys"
-	"mknet/internal/uptime"
+	"mknet/internal/linux/procsys"
+	"mknet/internal/linux/uptime"
 )
 
 const conf6 = "net/ipv6/conf/"

@@ -3,7 +3,7 @@ package links
 import (
 	"testing"
 
-	"mknet/internal/procsys"
+	"mknet/internal/linux/procsys"
 	"mknet/tests/lab/netlab"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"mknet/internal/procsys"
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/linux/netns"
+	"mknet/internal/linux/procsys"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 )

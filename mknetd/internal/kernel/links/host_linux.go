@@ -13,9 +13,9 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/batch"
-	"mknet/mknetd/internal/kernel/netns"
-	"mknet/mknetd/internal/quote"
+	"mknet/internal/linux/netns"
+	"mknet/internal/text/quote"
+	"mknet/mknetd/internal/kernel/batch"
 	"mknet/spec/endpoint"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/linux/netns"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/procsys"
+	"mknet/internal/linux/procsys"
 	"mknet/spec/endpoint"
 )
 

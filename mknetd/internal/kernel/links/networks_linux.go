@@ -11,8 +11,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/ipnet"
-	"mknet/internal/procsys"
+	"mknet/internal/linux/ipnet"
+	"mknet/internal/linux/procsys"
 	"mknet/spec/endpoint"
 )
 

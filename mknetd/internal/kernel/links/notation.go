@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"mknet/mknetd/internal/quote"
+	"mknet/internal/text/quote"
 	"mknet/spec/endpoint"
 )
 

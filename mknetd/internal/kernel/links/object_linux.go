@@ -6,7 +6,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/linux/netns"
 	"mknet/spec/endpoint"
 )
 

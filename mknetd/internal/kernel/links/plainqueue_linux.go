@@ -6,7 +6,7 @@ import (
 	"os"
 	"time"
 
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/linux/netns"
 	"mknet/shim/tun"
 	"mknet/spec/endpoint"
 )

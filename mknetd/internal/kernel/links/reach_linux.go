@@ -7,7 +7,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/ipnet"
+	"mknet/internal/linux/ipnet"
 )
 
 // Reach has the facts about the host's routes that decide how it refuses a connection.

@@ -9,9 +9,9 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/ipnet"
+	"mknet/internal/linux/ipnet"
+	"mknet/internal/linux/nlio"
 	"mknet/internal/wakeup"
-	"mknet/mknetd/internal/system/nlio"
 )
 
 // reservationMetric lets any other route to that address win.

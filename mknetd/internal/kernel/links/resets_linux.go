@@ -9,10 +9,10 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/ipnet"
-	"mknet/internal/procsys"
+	"mknet/internal/linux/ipnet"
+	"mknet/internal/linux/nlio"
+	"mknet/internal/linux/procsys"
 	"mknet/internal/wakeup"
-	"mknet/mknetd/internal/system/nlio"
 	"mknet/spec/endpoint"
 )
 

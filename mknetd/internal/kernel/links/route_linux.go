@@ -10,8 +10,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/ipnet"
-	"mknet/internal/nldump"
+	"mknet/internal/linux/ipnet"
+	"mknet/internal/linux/nldump"
 	"mknet/spec/endpoint"
 )
 

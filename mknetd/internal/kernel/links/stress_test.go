@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/linux/netns"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 )

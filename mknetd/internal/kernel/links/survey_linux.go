@@ -8,9 +8,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/ipnet"
-	"mknet/internal/nldump"
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/linux/ipnet"
+	"mknet/internal/linux/netns"
+	"mknet/internal/linux/nldump"
 	"mknet/spec/endpoint"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"mknet/internal/procsys"
+	"mknet/internal/linux/procsys"
 )
 
 // forwardsForUs is the value of the sysctl "forwarding" if only mknet has turned it on.

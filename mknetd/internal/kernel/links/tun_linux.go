@@ -9,8 +9,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/tunqueue"
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/linux/netns"
+	"mknet/internal/linux/tunqueue"
 	"mknet/shim/tun"
 	"mknet/spec/endpoint"
 )

@@ -5,7 +5,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/system/nlio"
+	"mknet/internal/linux/nlio"
 	"mknet/spec/endpoint"
 )
 

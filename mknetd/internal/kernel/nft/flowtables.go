@@ -7,7 +7,7 @@ import (
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/system/nlio"
+	"mknet/internal/linux/nlio"
 )
 
 // devicePrefix is NFTA_DEVICE_PREFIX of Linux 6.17, which google/nftables v0.3.0 skips.

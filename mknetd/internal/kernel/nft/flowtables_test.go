@@ -7,7 +7,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/system/nlio"
+	"mknet/internal/linux/nlio"
 )
 
 // `make kernels` tests a real flowtable, but its kernels have no wildcards.

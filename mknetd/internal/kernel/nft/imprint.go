@@ -11,8 +11,8 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/nldump"
-	"mknet/mknetd/internal/system/nlio"
+	"mknet/internal/linux/nldump"
+	"mknet/internal/linux/nlio"
 )
 
 // Imprint is a table as the kernel shows it, by part: "flags", "set addresses", and "chain NAME"

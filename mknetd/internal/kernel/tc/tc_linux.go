@@ -18,8 +18,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/nldump"
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/linux/netns"
+	"mknet/internal/linux/nldump"
 )
 
 // Handle marks our filters.

@@ -9,7 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/ipnet"
+	"mknet/internal/linux/ipnet"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/spec/endpoint"
 )

@@ -12,11 +12,11 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/ipnet"
-	"mknet/internal/nldump"
-	"mknet/internal/procsys"
+	"mknet/internal/linux/ipnet"
+	"mknet/internal/linux/nldump"
+	"mknet/internal/linux/nlio"
+	"mknet/internal/linux/procsys"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/system/nlio"
 )
 
 // ensure makes or repairs the device. It replaces one that the kernel cannot change.

@@ -9,7 +9,7 @@ import (
 
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
-	"mknet/internal/ipnet"
+	"mknet/internal/linux/ipnet"
 	"mknet/mknetd/internal/kernel/links"
 )
 

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
-	"mknet/internal/ipnet"
+	"mknet/internal/linux/ipnet"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/mknetd/internal/kernel/nft/nfttext"

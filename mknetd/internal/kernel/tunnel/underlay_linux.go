@@ -8,7 +8,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"mknet/internal/nldump"
+	"mknet/internal/linux/nldump"
 	"mknet/mknetd/internal/kernel/links"
 )
 

@@ -8,7 +8,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"mknet/mknetd/internal/quote"
+	"mknet/internal/text/quote"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/text/lazyre"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/spec/endpoint"
 )

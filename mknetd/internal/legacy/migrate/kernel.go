@@ -12,10 +12,10 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/ipnet"
+	"mknet/internal/linux/ipnet"
+	"mknet/internal/linux/netns"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 	"mknet/spec/privdir"

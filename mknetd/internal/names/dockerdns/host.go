@@ -14,7 +14,7 @@ import (
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/system/hostdns"
+	"mknet/internal/linux/hostdns"
 )
 
 // A container cannot reach a DNS server on the host's loopback. If the host has no other, the worker shows

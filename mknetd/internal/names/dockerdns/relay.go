@@ -27,10 +27,10 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/confined"
+	"mknet/internal/linux/netns"
 	"mknet/internal/wakeup"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/kernel/nft"
-	"mknet/mknetd/internal/system/confined"
 	"mknet/spec/fdpass"
 )
 

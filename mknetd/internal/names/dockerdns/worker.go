@@ -15,8 +15,8 @@ import (
 	"golang.org/x/net/netutil"
 	"golang.org/x/time/rate"
 
+	"mknet/internal/linux/confined"
 	"mknet/mknetd/internal/names/forwarder"
-	"mknet/mknetd/internal/system/confined"
 )
 
 // WorkerName is the argv[0] with which cli.Main calls Work.

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/datapath/learned"
-	"mknet/mknetd/internal/nat64"
+	"mknet/mknetd/internal/kernel/nat64"
 	"mknet/spec/endpoint"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"mknet/mknetd/internal/system/hostdns"
+	"mknet/internal/linux/hostdns"
 	"mknet/tests/lab/netlab"
 )
 

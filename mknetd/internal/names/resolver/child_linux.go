@@ -13,9 +13,9 @@ import (
 
 	"github.com/cilium/ebpf"
 
+	"mknet/internal/linux/confined"
 	"mknet/mknetd/internal/kernel/datapath/learned"
 	"mknet/mknetd/internal/kernel/datapath/listed"
-	"mknet/mknetd/internal/system/confined"
 )
 
 // child is the parent's end of a worker.

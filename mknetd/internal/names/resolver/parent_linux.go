@@ -19,10 +19,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/hostdns"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/datapath/learned"
-	"mknet/mknetd/internal/nat64"
-	"mknet/mknetd/internal/system/hostdns"
+	"mknet/mknetd/internal/kernel/nat64"
 )
 
 const (

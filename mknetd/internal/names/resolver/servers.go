@@ -6,7 +6,7 @@ import (
 	"os"
 	"strconv"
 
-	"mknet/mknetd/internal/system/hostdns"
+	"mknet/internal/linux/hostdns"
 )
 
 // servers returns the configured servers, or else those that the host has now.

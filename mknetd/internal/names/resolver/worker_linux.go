@@ -13,10 +13,10 @@ import (
 	"github.com/cilium/ebpf"
 	"golang.org/x/sync/errgroup"
 
+	"mknet/internal/linux/confined"
 	"mknet/mknetd/internal/kernel/datapath/learned"
 	"mknet/mknetd/internal/kernel/datapath/listed"
 	"mknet/mknetd/internal/names/forwarder"
-	"mknet/mknetd/internal/system/confined"
 )
 
 // WorkerName is the argv[0] with which cli.Main calls Work.

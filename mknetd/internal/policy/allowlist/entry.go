@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/net/idna"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/text/lazyre"
 	"mknet/spec/policy"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"unicode"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/text/lazyre"
 )
 
 // This file finds text that is valid as an entry, but that its writer has hardly meant as one.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"unicode"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/text/lazyre"
 	"mknet/spec/textfile"
 )
 

@@ -8,7 +8,7 @@ import (
 	"net/url"
 	"strings"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/text/lazyre"
 )
 
 // schemes have a port, and a protocol if that is not tcp.

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/text/lazyre"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/policy"
 	"mknet/spec/textfile"

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strings"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/text/lazyre"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/policy"

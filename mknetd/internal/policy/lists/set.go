@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"strings"
 
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/policy/allowlist"
-	"mknet/mknetd/internal/quote"
 	"mknet/spec/api"
 )
 

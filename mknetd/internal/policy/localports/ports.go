@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"mknet/internal/loopback"
+	"mknet/internal/linux/loopback"
 	"mknet/spec/api"
 )
 

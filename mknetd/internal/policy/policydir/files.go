@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 	"sigs.k8s.io/yaml"
 
-	"mknet/internal/atomicfile"
+	"mknet/internal/linux/atomicfile"
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/system/filewatch"
 	"mknet/spec/api"

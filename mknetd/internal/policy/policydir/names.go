@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"mknet/internal/lazyre"
+	"mknet/internal/text/lazyre"
 	"mknet/spec/textfile"
 )
 

@@ -11,8 +11,8 @@ import (
 	"os"
 	"syscall"
 
-	"mknet/internal/workload"
-	"mknet/mknetd/internal/sandbox"
+	"mknet/internal/job/workload"
+	"mknet/internal/sandbox"
 )
 
 // Caller has what the command inherits.

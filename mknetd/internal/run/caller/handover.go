@@ -15,9 +15,9 @@ import (
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/lazyre"
-	"mknet/mknetd/internal/sandbox"
-	"mknet/mknetd/internal/system/exitstatus"
+	"mknet/internal/job/exitstatus"
+	"mknet/internal/sandbox"
+	"mknet/internal/text/lazyre"
 	"mknet/spec/fdpass"
 )
 

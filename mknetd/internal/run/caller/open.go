@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/lazyre"
-	"mknet/mknetd/internal/sandbox/fspath"
+	"mknet/internal/sandbox/fspath"
+	"mknet/internal/text/lazyre"
 )
 
 // newFileMode is that of a shell's redirection. The umask takes its bits away.

@@ -18,10 +18,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/workload"
-	"mknet/mknetd/internal/sandbox"
-	"mknet/mknetd/internal/system/exitstatus"
-	"mknet/mknetd/internal/system/shutdown"
+	"mknet/internal/job/exitstatus"
+	"mknet/internal/job/shutdown"
+	"mknet/internal/job/workload"
+	"mknet/internal/sandbox"
 )
 
 // forSudo are the variables with which sudo asks for a password. It gets no others, because

@@ -11,8 +11,8 @@ import (
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/lazyre"
-	"mknet/mknetd/internal/sandbox"
+	"mknet/internal/sandbox"
+	"mknet/internal/text/lazyre"
 )
 
 // openFilesOfChildren asks a child, because Go has raised the limit of this process.

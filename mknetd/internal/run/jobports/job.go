@@ -12,7 +12,7 @@ import (
 	"syscall"
 
 	"mknet/internal/job"
-	"mknet/internal/loopback"
+	"mknet/internal/linux/loopback"
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/policy/localports"
 	"mknet/spec/api"

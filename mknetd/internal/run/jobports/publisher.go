@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"mknet/internal/job"
-	"mknet/internal/loopback"
+	"mknet/internal/linux/loopback"
 	"mknet/internal/wakeup"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/loopback"
-	"mknet/mknetd/internal/system/nlio"
+	"mknet/internal/linux/loopback"
+	"mknet/internal/linux/nlio"
 )
 
 // Servers returns the sorted TCP ports at which a namespace's localhost has a server.

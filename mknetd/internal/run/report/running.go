@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/flows/advice"
 	"mknet/mknetd/internal/flows/summary"
-	"mknet/mknetd/internal/quote"
 	"mknet/spec/api"
 )
 

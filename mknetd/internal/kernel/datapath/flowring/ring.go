@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/uptime"
+	"mknet/internal/linux/uptime"
 )
 
 // The reader of cilium/ebpf frees each record when it returns it, so a killed mknetd would

@@ -9,8 +9,8 @@ import (
 	"slices"
 
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/kernel/nat64"
 	"mknet/mknetd/internal/kernel/nft"
-	"mknet/mknetd/internal/nat64"
 	"mknet/spec/endpoint"
 )
 

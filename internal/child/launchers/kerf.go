@@ -1,0 +1,75 @@
+package launchers
+
+import (
+	"slices"
+	"strings"
+
+	"mknet/internal/text/lazyre"
+)
+
+// KerfLoad returns the command for the user's options of `kerf load`.
+func KerfLoad(options []string) Command {
+	return Command{program: kerf, args: slices.Concat([]string{"kerf"}, options)}
+}
+
+// kerfCmdlineOption matches the option --cmdline of `kerf load`, up to its value.
+var kerfCmdlineOption = lazyre.New(`^(--cmdline(=|$)|-v*c)`)
+
+// kerfCmdline returns the index of the word with the kernel command line, or -1, and its offset in that word.
+func kerfCmdline(args []string) (at, start int) {
+	for i, arg := range slices.Backward(args) { // kerf takes the last one
+		option := kerfCmdlineOption().FindString(arg)
+		switch {
+		case option == "":
+		case option != arg || option == "--cmdline=":
+			return i, len(option)
+		case i+1 < len(args):
+			return i + 1, 0
+		}
+	}
+	return -1, 0
+}
+
+// WithKerfCmdline puts CmdlineMark first into the option --cmdline of `kerf load`, unless the user has
+// placed it. Words after a "--" there would be arguments of init.
+func WithKerfCmdline(options []string) []string {
+	if slices.ContainsFunc(options, hasCmdlineMark) {
+		return options
+	}
+	return WithKerfParameter(options, CmdlineMark)
+}
+
+// WithKerfParameter puts a word first into the option --cmdline of `kerf load`.
+func WithKerfParameter(options []string, word string) []string {
+	at, start := kerfCmdline(options)
+	if at < 0 {
+		return slices.Concat([]string{"--cmdline=" + word}, options)
+	}
+	options = slices.Clone(options)
+	options[at] = options[at][:start] + word + " " + options[at][start:]
+	return options
+}
+
+// HasKerfConsole reports whether the options of `kerf load` choose the kernel's console.
+func HasKerfConsole(options []string) bool {
+	load := KerfLoad(options)
+	line, _ := load.cmdline()
+	parameters, _ := splitAtDashes(kernelWord().FindAllString(line, -1))
+	isConsole := func(word string) bool { return strings.HasPrefix(word, "console=") }
+	return len(load.options("console")) > 0 || slices.ContainsFunc(parameters, isConsole)
+}
+
+// isVirtioNIC reads a value of --virtio, such as "blk,net:eth0".
+func isVirtioNIC(o option) bool {
+	return slices.ContainsFunc(strings.Split(o.value, ","), func(device string) bool {
+		kind, _, _ := strings.Cut(device, ":")
+		return strings.TrimSpace(kind) == "net"
+	})
+}
+
+// IsKerfLink reports whether a link is the host's end of a virtio NIC of an instance. The kernel names
+// it mk-NAME-INDEX, with the first 9 bytes of the name (netdev_name in kerf's xdp/__init__.py).
+func IsKerfLink(link, instance string) bool {
+	index, found := strings.CutPrefix(link, "mk-"+instance[:min(len(instance), 9)]+"-")
+	return found && index != "" && strings.Trim(index, "0123456789") == ""
+}

@@ -1,0 +1,105 @@
+package cniconfig
+
+// An endpoint without its policy is open. So mk-cni refuses input that seems to be meant as a
+// policy, even in places where it ignores other slips.
+
+import (
+	"encoding/json"
+	"errors"
+	"strings"
+
+	"github.com/containernetworking/cni/pkg/types"
+
+	"mknet/spec/endpoint"
+)
+
+const (
+	misplaced = `has no effect here, so the endpoint could stay open: put the rules into mk-cni's key "policy", or into runtimeConfig.policy`
+	unset     = "would leave the endpoint open: give it a value, or leave the key out"
+
+	// searchDepth reaches args.cni.NAME.egressDefault. Each level reads its text again.
+	searchDepth = 3
+)
+
+// readPolicy takes any object but an empty one. mknetd checks the rules.
+func readPolicy(raw json.RawMessage, into *endpoint.Policy) error {
+	if err := json.Unmarshal(raw, into); err != nil {
+		return err
+	}
+	if *into == "{}" {
+		return errors.New("is empty, which would allow all egress: add egressDefault with reject, deny or allow")
+	}
+	return nil
+}
+
+// Rejecting returns a policy of readPolicy that rejects other egress, unless it has a default of its own.
+func Rejecting(p endpoint.Policy) endpoint.Policy {
+	keys := map[string]json.RawMessage{"egressDefault": json.RawMessage(`"reject"`)}
+	_ = json.Unmarshal([]byte(p), &keys) // p is an object, or empty
+	text, _ := json.Marshal(keys)        // the values are JSON already
+	return endpoint.Policy(text)
+}
+
+// checkConfinement looks at a top-level key, after all keys have been read. A template writes
+// null for an unset variable.
+func (p *parser) checkConfinement(m member) {
+	switch m.key {
+	case "policy", "list", "hostAccess":
+		if m.isNull() && (m.key != "hostAccess" || !p.Mode.IsChild()) {
+			p.add(types.ErrInvalidNetworkConfig, m.key, m.raw, unset)
+		}
+	case "publishPorts":
+		if m.isNull() {
+			p.warn(m.key, m.raw, "counts as true")
+		}
+	case "capabilities":
+		for _, c := range m.members() {
+			// Runtimes compare the name exactly, and pass nothing on without a match.
+			exact := c.key == "policy" && string(c.raw) == "true"
+			if strings.EqualFold(c.key, "policy") && !exact && string(c.raw) != "false" && p.Runtime.Policy == "" {
+				p.add(types.ErrInvalidNetworkConfig, "capabilities."+c.key, c.raw, `must be "policy": true, or the runtime passes no policy`)
+			}
+		}
+	case "runtimeConfig":
+		for _, c := range m.members() {
+			switch key := "runtimeConfig." + clip(c.key); {
+			case policyKey.meant(c.key) == "":
+				p.findMisplaced(key, c, searchDepth)
+			case c.isNull() && p.Request.BasePolicy == "" && p.Runtime.Policy == "":
+				p.add(types.ErrInvalidNetworkConfig, key, c.raw, unset)
+			}
+		}
+	case "args", "dns", "ipam":
+		p.findMisplaced(m.key, m, searchDepth)
+	}
+}
+
+// findMisplaced spares the labels and keys of other programs that are only called "policy".
+func (p *parser) findMisplaced(path string, parent member, depth int) {
+	ours := strings.EqualFold(path, "args") || strings.EqualFold(path, "args.cni")
+	for _, m := range parent.members() {
+		key := path + "." + clip(m.key)
+		switch {
+		case strings.HasPrefix(m.key, "_"):
+		case plain(m.key) == "egressdefault",
+			policyKey.meant(m.key) != "" && (mentionsRules(string(m.raw)) || ours && (m.isNull() || m.raw[0] == '{')):
+			p.add(types.ErrInvalidNetworkConfig, key, m.raw, misplaced)
+		case depth > 1:
+			p.findMisplaced(key, m, depth-1)
+		}
+	}
+}
+
+// mentionsRules recognizes a policy in JSON or YAML, also inside a string.
+func mentionsRules(text string) bool {
+	text = strings.NewReplacer(`"`, "", `\`, "", " ", "").Replace(strings.ToLower(text))
+	return strings.Contains(text, "egress:") || strings.Contains(text, "ingress:") || strings.Contains(text, "egressdefault:")
+}
+
+func (m member) isNull() bool { return string(m.raw) == "null" }
+
+// members returns nothing if the value is no object.
+func (m member) members() []member {
+	all, _ := object(m.raw) // the reader of the key reports a wrong type
+	return all
+}

@@ -1,0 +1,67 @@
+package sandbox
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"mknet/internal/sandbox/fspath"
+)
+
+// Withholds returns the socket or the writable place at a path of the host, if only strict mode keeps it from the
+// command. The result becomes advice, so it is empty for a path that would lead around the policy.
+func (c Command) Withholds(given string) (path string, isSocket bool) {
+	path = fspath.Nearest(fspath.Resolved(given))
+	info, err := os.Stat(path)
+	if c.Strict == nil || !filepath.IsAbs(path) || err != nil || !c.mayWrite(path) || c.isSensitive(path) {
+		return "", false
+	}
+	isSocket = info.Mode().Type() == os.ModeSocket
+	if isSocket && !slices.Contains(c.resolvedSockets(), path) && !c.leadsOutside(path) {
+		return path, true
+	}
+	open := slices.Concat(c.Strict.Writable, devices,
+		[]string{"/tmp", "/proc", "/dev/shm", "/dev/pts", fspath.Resolved(c.Env.Get("HOME"))})
+	if fspath.WithinAny(path, open) || isSocket {
+		return "", false
+	}
+	return path, false
+}
+
+// isSensitive reports whether a writable path would show a hidden file, or let the command plant a program.
+func (c Command) isSensitive(path string) bool {
+	closed := slices.Concat(c.Strict.HiddenPaths(), []string{"/etc", "/var/spool"})
+	for _, dir := range append(filepath.SplitList(c.Env.Get("PATH")), c.Env.Get("XDG_CONFIG_HOME")) {
+		if filepath.IsAbs(dir) {
+			closed = append(closed, fspath.Resolved(dir))
+		}
+	}
+	homes := []string{fspath.Resolved(c.Env.Get("HOME")), fmt.Sprint("/run/user/", c.User.Uid)}
+	isInGit := strings.Contains(path, ".git/")
+	return isInGit || fspath.WithinAny(path, closed) || fspath.HoldsAny(path, slices.Concat(closed, homes))
+}
+
+// leadsOutside reports whether the service behind a socket is known to start programs, or to use the host's network.
+func (c Command) leadsOutside(socket string) bool {
+	v := viewOf(c)
+	isBypass := slices.ContainsFunc(bypasses, func(b bypass) bool { return b.owns(socket, c.Env) })
+	return isBypass || v.hides(socket) || slices.Contains(v.masked, socket)
+}
+
+// WithheldRepository returns the top of the repository above the working directory, if git cannot write there.
+func (c Command) WithheldRepository() string {
+	for _, dir := range fspath.Upwards(c.Strict.WorkingDir) {
+		if fspath.Within(fspath.Resolved(c.Env.Get("HOME")), dir) {
+			return ""
+		}
+		if fspath.Exists(dir + "/.git") {
+			if c.Strict.CanWrite(dir) || slices.Contains(c.Strict.HiddenPaths(), dir) {
+				return ""
+			}
+			return dir
+		}
+	}
+	return ""
+}

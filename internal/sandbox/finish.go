@@ -1,0 +1,98 @@
+package sandbox
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"mknet/internal/sandbox/fspath"
+	"mknet/internal/sandbox/plan"
+)
+
+// finish copies back what lasts, and names what does not. All processes of the command must have ended. It prints only
+// after the last copy, because standard error can be closed or full.
+func (f *files) finish() error {
+	f.mu.Lock() // for good, so that no guard comes back
+	warnings := f.finishGuards()
+	var errs []error
+	if f.git != nil {
+		more, err := f.git.Finish()
+		warnings = append(warnings, more...)
+		errs = append(errs, err)
+	}
+	unneeded := f.namedCaches()
+	for _, r := range f.mounts {
+		if r.By != plan.CopyBack {
+			continue
+		}
+		if err := f.copyBack(r); err != nil {
+			errs = append(errs, fmt.Errorf("cannot keep the command's changes to %q: %w", r.Path, err))
+		} else {
+			unneeded = append(unneeded, r.Path)
+		}
+	}
+	for _, m := range f.mirrors {
+		errs = append(errs, m.copyToHost(&f.command.User))
+	}
+	warn(warnings...)
+	f.release(unneeded)
+	return errors.Join(errs...)
+}
+
+// finishGuards applies the guards for the last time, takes the copies away, and returns the warnings.
+func (f *files) finishGuards() (warnings []string) {
+	for _, r := range f.guards {
+		if r.Kind == plan.Hidden || r.Kind == plan.Absent {
+			_ = f.apply(r) // only its warning still counts
+		}
+		isWatched := r.Kind != plan.Hidden && (r.By == plan.Guard || r.By == plan.Warn)
+		_, hasNewTarget := f.newTarget(r)
+		isGone := r.MayVanish && !fspath.Exists(r.Via)
+		if hasNewTarget || isWatched && f.hasChanged(r) && !isGone {
+			r.warning = plan.HasChanged(r.Via)
+		}
+		if r.By == plan.Overlay && len(fspath.Entries(r.Path)) > len(fspath.Entries(f.onHost(r.Path))) {
+			r.warning = fmt.Sprintf("your git lacks the hooks that the command has put into %q. If you need them, install them outside", r.Path)
+		}
+		if r.warning != "" && !slices.Contains(warnings, r.warning) {
+			warnings = append(warnings, r.warning)
+		}
+		if r.By == plan.Copy || r.By == plan.Link {
+			unmount(r.Path)
+		}
+	}
+	return warnings
+}
+
+// namedCaches returns the caches that a variable names, unless they hold more than a cache.
+func (f *files) namedCaches() (paths []string) {
+	for _, r := range f.facts.Homes {
+		others := slices.Concat(f.facts.Writable, []string{f.facts.Homes[0].Path, f.facts.Tmp})
+		if strings.Contains(strings.ToUpper(r.Variable), "CACHE") && !fspath.HoldsAny(r.Path, others) {
+			paths = append(paths, r.Path)
+		}
+	}
+	return paths
+}
+
+// release removes the placeholders, and ends the store. It also follows a failed start.
+func (f *files) release(unneeded []string) {
+	if f.store == nil {
+		return
+	}
+	for _, r := range slices.Backward(f.guards) {
+		f.removePlaceholder(r)
+	}
+	if slices.ContainsFunc(f.mounts, func(r *row) bool { return fspath.Within(filepath.Dir(r.Path), f.facts.Tmp) }) {
+		for _, path := range append(slices.Collect(maps.Values(f.pinned)), f.facts.Tmp) {
+			unmount(path) // else the mount points in the layer of /tmp cannot be deleted
+		}
+	}
+	_ = f.asUser(func() error { // else the next command's sweep does it
+		f.store.Finish(unneeded, f.command.Strict.Writable, confirmedStderr{})
+		return nil
+	})
+}

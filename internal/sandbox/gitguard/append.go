@@ -1,0 +1,93 @@
+package gitguard
+
+import (
+	"os"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/internal/sandbox/fspath"
+)
+
+// PassOnSections gives the command the sections that another job has appended to a configuration. It does nothing if
+// the command has changed its copy. It takes no lock, because the command's git would fail instead of waiting.
+func (g *Guard) PassOnSections(path string) error {
+	c := g.copies[path]
+	if c == nil || !c.isConfig {
+		return nil
+	}
+	var s unix.Stat_t
+	if err := unix.Fstatat(g.job.Host, "."+path, &s, 0); err != nil || s.Size <= int64(len(c.lent)) {
+		return err
+	}
+	return g.job.AsUser(func() error {
+		users, isWhole := fspath.ReadPlain(g.job.Host, "."+path)
+		lock := c.private + ".lock"
+		if !isWhole || fspath.Exists(lock) {
+			return nil
+		}
+		file, err := openToAppend(unix.AT_FDCWD, c.private)
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+		if !appendSections(file, c.lent, users) {
+			return nil
+		}
+		// If git has begun to write meanwhile, its text may lack the sections. That must not count as their removal.
+		isLocked := fspath.Exists(lock)
+		isReplaced := fspath.VersionOf(c.private).Inode != fspath.VersionOf(fspath.Of(file)).Inode
+		if isLocked || isReplaced {
+			c.offered = users[len(c.lent):]
+		} else {
+			c.lent = users
+		}
+		return nil
+	})
+}
+
+// commitLock gives a file the text of its lock, and removes the lock. It appends if it can, because a rename takes the
+// file's mount away from each other job.
+func commitLock(dir *os.File, name, before, after string) error {
+	path := fspath.Of(dir) + "/" + name
+	file, err := openToAppend(int(dir.Fd()), name)
+	if err != nil {
+		return os.Rename(path+".lock", path)
+	}
+	hasAppended := appendSections(file, before, after)
+	err = file.Close() // NFS reports a full disk only now
+	if err != nil || !hasAppended {
+		return os.Rename(path+".lock", path)
+	}
+	return os.Remove(path + ".lock")
+}
+
+// openToAppend never waits, not even for a lease or a FIFO of the command.
+func openToAppend(dir int, path string) (*os.File, error) {
+	return fspath.Open(dir, path, unix.O_RDWR|unix.O_APPEND|unix.O_NONBLOCK)
+}
+
+// appendSections changes a file's text from before to after, and reports whether it has done so. It adds only whole
+// sections, because those keep their meaning if git inserts lines above them. It leaves a file with hard links alone.
+func appendSections(file *os.File, before, after string) bool {
+	sections, hasGrown := strings.CutPrefix(after, before)
+	areWhole := strings.HasPrefix(sections, "[") && strings.HasSuffix(sections, "\n")
+	fitIntoPage := len(before)%os.Getpagesize()+len(sections) <= os.Getpagesize() // a reader can see each page arrive
+	if !hasGrown || !areWhole || !fitIntoPage {
+		return false
+	}
+	var s unix.Stat_t
+	if err := unix.Stat(fspath.Of(file), &s); err != nil || s.Nlink != 1 || s.Mode&unix.S_IFMT != unix.S_IFREG {
+		return false
+	}
+	text := make([]byte, len(before)+1)
+	n, _ := file.ReadAt(text, 0) // after an error, the text differs
+	if string(text[:n]) != before {
+		return false
+	}
+	if _, err := file.WriteString(sections); err != nil {
+		_ = file.Truncate(int64(len(before))) // that needs no space
+		return false
+	}
+	return true
+}

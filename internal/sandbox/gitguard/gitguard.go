@@ -1,0 +1,91 @@
+// Package gitguard keeps a strict command from planting a program that the user's git would start later. It also keeps
+// the command from writing half of a repository into a layer.
+//
+// It mounts nothing. It supplies rows for the plan (rows.go), and a last step (Guard.Finish).
+package gitguard
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	"mknet/internal/job/workload"
+	"mknet/internal/sandbox/fspath"
+)
+
+// Job describes the command.
+type Job struct {
+	Env      workload.Environment
+	User     *syscall.Credential
+	Named    []string // the working directory, and then --allow-write; the name of a config ends its protection
+	Writable []string // the outermost of these, also missing ones
+	Hidden   []string
+	Host     int // the descriptor of the host's root directory, without the command's mounts
+	AsUser   func(func() error) error
+}
+
+func (j Job) canWrite(path string) bool { return fspath.WithinAny(fspath.Resolved(path), j.Writable) }
+
+// Guard knows the repositories of a command.
+type Guard struct {
+	job     Job
+	began   time.Time
+	known   *search
+	indexes map[string]fspath.Version // by Git directory
+	texts   map[string]string         // of the guarded configurations at the start, by their paths
+	copies  map[string]*configCopy    // by the path of the user's file
+
+	worktrees []worktree
+
+	standIns []string          // untracked paths at which the command does not have the host's file
+	sealed   []string          // the tracked files in hidden directories
+	covered  map[string]string // the hidden files that git tracks, with their lines in the index at the start
+	rules    map[string]string // more lines for the files info/exclude and info/attributes, by their paths
+
+	warnings []string
+	errs     []error
+}
+
+// New searches for the repositories. Call it before the command's mounts.
+func New(job Job) *Guard {
+	g := &Guard{
+		job:     job,
+		began:   time.Now().Add(-fspath.Tick),
+		known:   newSearch(job),
+		indexes: map[string]fspath.Version{},
+		texts:   map[string]string{},
+		covered: map[string]string{},
+		rules:   map[string]string{},
+		copies:  map[string]*configCopy{},
+	}
+	for dir := range g.known.dirs {
+		g.indexes[dir] = fspath.VersionOf(dir + "/index")
+	}
+	g.findWorktrees()
+	g.noteSettings()
+	return g
+}
+
+// Finish looks at what had no guard, and brings the harmless settings back. All processes of the command must have
+// ended, and the mounts of the copies must be gone.
+func (g *Guard) Finish() (warnings []string, err error) {
+	g.review() // first, because it asks what the user's own settings are
+	g.nameNewSettings()
+	for _, path := range slices.Sorted(maps.Keys(g.copies)) {
+		var needed []string
+		err := g.job.AsUser(func() (err error) {
+			needed, err = g.carryBack(path, g.copies[path])
+			return err
+		})
+		g.errs = append(g.errs, err, g.checkDropped(filepath.Dir(path), needed))
+	}
+	return g.warnings, errors.Join(g.errs...)
+}
+
+func (g *Guard) warn(format string, args ...any) {
+	g.warnings = append(g.warnings, fmt.Sprintf(format, args...))
+}

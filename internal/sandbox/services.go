@@ -1,0 +1,174 @@
+package sandbox
+
+import (
+	"io"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/internal/job/workload"
+	"mknet/internal/sandbox/fspath"
+	"mknet/internal/text/lazyre"
+)
+
+// Services that use the host's network for their callers, or start programs there.
+var (
+	// systemServices are patterns below /run.
+	systemServices = []string{
+		"dbus", "nscd", "avahi-daemon", "systemd/resolve", "systemd/private", "systemd/io.systemd.*",
+		"docker", "docker*.sock", "cri-dockerd.sock", "containerd", "podman", "crio", "buildkit", "k3s", "k0s",
+		"libvirt", "incus", "snapd*.socket", "cups", "tailscale", "tor", "apt-cacher-ng", "ssh-unix-local",
+	}
+	// userServices are patterns below a user's XDG_RUNTIME_DIR.
+	userServices = []string{
+		"bus", "dbus-1", ".dbus-proxy", "at-spi", "systemd", "gvfs", "gvfsd", "gnupg/S.dirmngr", "keybase/*.sock",
+		"docker", "docker*.sock", "dockerd-rootless", "containerd*", "podman", "buildkit*", "libvirt", "snapd*.socket",
+	}
+	// homeServices are patterns below a user's home.
+	homeServices = []string{
+		".docker/desktop/*.sock", ".docker/run/*.sock", ".rd/docker.sock", ".colima/*/*.sock", ".lima/*/*.sock",
+		".gnupg/S.dirmngr", ".ansible/cp", ".ansible/pc",
+	}
+	otherServices = []string{
+		"/tmp/dbus-*", "/var/lib/incus/unix.socket*", "/var/lib/lxd/unix.socket", "/var/snap/lxd/common/lxd/unix.socket",
+	}
+	// serviceVariables name sockets in other places.
+	serviceVariables = []string{
+		"DBUS_SESSION_BUS_ADDRESS", "DBUS_SYSTEM_BUS_ADDRESS",
+		"DOCKER_HOST", "CONTAINER_HOST", "CONTAINERD_ADDRESS", "BUILDKIT_HOST",
+	}
+)
+
+// socketTable is an open /proc/net/unix. It keeps showing the network namespace for which it was opened.
+type socketTable struct{ *os.File }
+
+// listeners returns the absolute paths to which listening sockets were bound.
+func (t socketTable) listeners() []string {
+	const listens = " 00010000 " // __SO_ACCEPTCON, in the column Flags
+	return t.paths(listens)
+}
+
+// bound returns those of all sockets.
+func (t socketTable) bound() []string {
+	return slices.Compact(slices.Sorted(slices.Values(t.paths(""))))
+}
+
+// paths takes the rows with a text. procfs.NetUNIX would cut a path at its first space.
+func (t socketTable) paths(with string) (paths []string) {
+	text, _ := io.ReadAll(io.NewSectionReader(t, 0, math.MaxInt64))
+	for line := range strings.SplitSeq(string(text), "\n") {
+		if numbers, path, ok := strings.Cut(line, " /"); ok && strings.Contains(numbers, with) {
+			paths = append(paths, "/"+path)
+		}
+	}
+	return paths
+}
+
+// sshMaster finds a master at any ControlPath. OpenSSH binds it with 16 random characters, and then
+// links it to its name (muxserver_listen in mux.c).
+var sshMaster = lazyre.New(`^(.+)\.[[:alnum:]]{16}$`)
+
+// movableServices returns the sockets of the services that have no fixed place.
+func (t socketTable) movableServices() (paths []string) {
+	for _, path := range t.listeners() {
+		if match := sshMaster().FindStringSubmatch(path); match != nil {
+			paths = append(paths, match[1])
+		} else if filepath.Base(path) == "S.dirmngr" {
+			paths = append(paths, path)
+		}
+	}
+	return paths
+}
+
+// sshSockets returns the entries of ~/.ssh, apart from agents. The host's table lacks the masters
+// of other jobs, and does not tell a forwarded port.
+func sshSockets(env workload.Environment) []string {
+	home := env.Get("HOME")
+	agent := fspath.Resolved(env.Get("SSH_AUTH_SOCK"))
+	return slices.DeleteFunc(matches(below(home, []string{".ssh/*"})), func(path string) bool {
+		info, err := os.Lstat(path)
+		if err != nil || info.Mode().Type() != os.ModeSocket {
+			return true
+		}
+		return fspath.Resolved(path) == agent || strings.Contains(strings.TrimPrefix(path, home), "agent")
+	})
+}
+
+// bypass is a program that can start a command outside. Jobs also use it for their work, so only
+// strict mode closes it.
+type bypass struct {
+	name      string
+	pathParts []string
+	variable  string // names its socket, perhaps before a comma
+}
+
+func (b bypass) owns(socket string, env workload.Environment) bool {
+	named, _, _ := strings.Cut(strings.TrimPrefix(env.Get(b.variable), "unix:"), ",")
+	hasPart := slices.ContainsFunc(b.pathParts, func(part string) bool { return strings.Contains(socket, part) })
+	return hasPart || socket == named
+}
+
+var bypasses = []bypass{
+	{"tmux", []string{"/tmux-", "/tmux/"}, "TMUX"},
+	{"screen", []string{"/screen/S-", "/screens/S-", "/.screen/"}, ""},
+	{"Zellij", []string{"/zellij"}, ""},
+	{"X11", []string{"/.X11-unix/"}, ""},
+	{"Wayland", []string{"/wayland-"}, "WAYLAND_DISPLAY"},
+	{"the window manager", []string{"/sway-ipc.", "/i3/ipc-socket", "/hypr/"}, "I3SOCK"},
+	{"the terminal", []string{"kitty", "/wezterm/", "/Alacritty-"}, "KITTY_LISTEN_ON"},
+	{"VS Code", []string{"/vscode-"}, "VSCODE_IPC_HOOK_CLI"},
+	{"Emacs", []string{"/emacs"}, "EMACS_SOCKET_NAME"},
+	{"Neovim", []string{"/nvim"}, "NVIM"},
+	{"Watchman", []string{"/watchman/"}, "WATCHMAN_SOCK"},
+	{"PulseAudio", []string{"/pulse/native"}, "PULSE_SERVER"},
+	{"WSL", []string{"/run/WSL/"}, "WSL_INTEROP"},
+	{"Nix", []string{"/nix/daemon-socket/"}, ""},
+}
+
+// Bypasses names the running programs through which a command can get around its policy.
+func Bypasses(c Command) (names []string) {
+	if c.Strict != nil {
+		return nil
+	}
+	table, err := os.Open("/proc/self/net/unix")
+	if err != nil {
+		return nil
+	}
+	defer table.Close()
+	paths := socketTable{table}.listeners()
+	for _, d := range bypasses {
+		isOpen := func(path string) bool {
+			return d.owns(path, c.Env) && !slices.Contains(c.Sockets, path) && c.mayWrite(path)
+		}
+		if slices.ContainsFunc(paths, isOpen) {
+			names = append(names, d.name)
+		}
+	}
+	return names
+}
+
+// mayWrite looks only at modes, because it serves a warning.
+func (c Command) mayWrite(file string) bool {
+	need := uint32(unix.W_OK)
+	for path := file; path != "/"; path = filepath.Dir(path) {
+		var s unix.Stat_t
+		if unix.Stat(path, &s) != nil {
+			return false
+		}
+		rights := s.Mode
+		if s.Uid == c.User.Uid {
+			rights >>= 6
+		} else if s.Gid == c.User.Gid || slices.Contains(c.User.Groups, s.Gid) {
+			rights >>= 3
+		}
+		if rights&need == 0 {
+			return false
+		}
+		need = unix.X_OK
+	}
+	return file != "/"
+}

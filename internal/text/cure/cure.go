@@ -1,0 +1,105 @@
+// Package cure tells a user how to bring mknetd back on this kind of machine.
+package cure
+
+import (
+	"errors"
+	"os"
+
+	"mknet/internal/linux/capability"
+	"mknet/spec/client"
+)
+
+// For says what to do after a call that mknetd has not answered.
+func For(err error) string {
+	silent, ok := errors.AsType[*client.UnreachableError](err)
+	if ok && (silent.Reason == client.NotThere || silent.Reason == client.Refused) {
+		return howToStart()
+	}
+	if hasUnit() || inOwnPod() {
+		return "try again, or read its log: " + logCommand("")
+	}
+	return "try again, or read the output of mknetd serve"
+}
+
+// inOwnPod tells mknet's pod from that of a CI job, by a directory that only its image has.
+func inOwnPod() bool { return os.Getenv("KUBERNETES_SERVICE_HOST") != "" && exists("/iptables/nft") }
+
+// howToStart says how the caller starts mknetd on this machine.
+func howToStart() string {
+	if missing := capability.MissingForDaemon(); missing != nil && os.Geteuid() == 0 {
+		return "mknetd cannot work, because " + missing.What + ": " + missing.Cure
+	}
+	switch {
+	case inOwnPod():
+		return "see why it has ended: " + logCommand("")
+	case hasUnit():
+		return "start it: " + AsRoot("systemctl start mknetd")
+	case inRootsShell():
+		return "start it: " + inBackground("serve") + " " + inBackground("names")
+	}
+	return "start it: " + inBackground("serve") + " && " + inBackground("names")
+}
+
+// hasUnit is true if systemd runs (sd_booted(3)), and mknet is installed.
+func hasUnit() bool {
+	for _, dir := range []string{"/etc", "/run", "/usr/local/lib", "/usr/lib"} {
+		if exists(dir + "/systemd/system/mknetd.service") {
+			return exists("/run/systemd/system")
+		}
+	}
+	return false
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+const kubectl = "kubectl -n kube-system "
+
+// RestartDaemon returns the command that restarts mknetd, unless its configuration is wrong. flags are those of its
+// last start.
+func RestartDaemon(flags []string) string {
+	switch {
+	case inOwnPod():
+		return kubectl + "rollout restart daemonset mknet"
+	case hasUnit():
+		return AsRoot(Line(append([]string{program(), "config", "check"}, flags...)), "systemctl restart mknetd")
+	}
+	return inBackground("serve --takeover", flags...)
+}
+
+// ReloadResolver returns the command that makes the resolver load its program and its configuration again.
+func ReloadResolver(flags []string) string {
+	switch {
+	case inOwnPod():
+		return kubectl + "rollout restart daemonset mknet-names"
+	case hasUnit():
+		return AsRoot("systemctl reload mknetd-names")
+	}
+	return inBackground("names", flags...) // it takes over from the running one
+}
+
+// ReadLog says where mknetd's log is.
+func ReadLog() string {
+	if hasUnit() || inOwnPod() {
+		return "see mknetd's log: " + logCommand("")
+	}
+	return "read the output of mknetd serve"
+}
+
+// ReadResolverLog says where the resolver's log is.
+func ReadResolverLog() string {
+	if hasUnit() || inOwnPod() {
+		return "read its log: " + logCommand("-names")
+	}
+	return "read the output of mknetd names"
+}
+
+// logCommand prints the log of the unit or the pods whose name has this suffix.
+func logCommand(suffix string) string {
+	if inOwnPod() {
+		return kubectl + "logs -l app=mknet" + suffix + " --prefix"
+	}
+	return AsRoot("journalctl -u mknetd" + suffix)
+}

@@ -1,0 +1,58 @@
+package subcmd
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"os/exec"
+	"strings"
+
+	"mknet/internal/linux/capability"
+	"mknet/internal/text/cure"
+	"mknet/internal/text/quote"
+	specapi "mknet/spec/api"
+	"mknet/spec/client"
+)
+
+// Message returns the text of an error, with the next step if there is one for all commands.
+func Message(err error) string {
+	text := err.Error()
+	if refused, ok := errors.AsType[*specapi.Error](err); ok {
+		text = withDetails(text, refused)
+	} else if _, ok := errors.AsType[*capability.Error](err); ok && os.Geteuid() != 0 {
+		text = strings.Replace(text, capability.AsRoot, RunAsRoot(), 1)
+	} else if step := nextStep(err); step != "" {
+		text += "\n  -> " + step
+	}
+	return quote.Lines(text)
+}
+
+// withDetails takes a refusal's code out of a text, because that is for programs. It adds the
+// details that the text lacks, above any advice.
+func withDetails(text string, refused *specapi.Error) string {
+	var details strings.Builder
+	for _, detail := range refused.Details {
+		if !strings.Contains(text, detail) {
+			details.WriteString("\n  " + quote.Line(detail))
+		}
+	}
+	text = strings.Replace(text, string(refused.Code)+": ", "", 1)
+	cause, _, _ := strings.Cut(text, "\n  -> ")
+	return cause + details.String() + text[len(cause):]
+}
+
+// RunAsRoot tells an ordinary user how to repeat the command as root.
+func RunAsRoot() string { return capability.AsRoot + ": " + cure.RepeatAsRoot() }
+
+func nextStep(err error) string {
+	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
+		return RunAsRoot()
+	}
+	if missing, ok := errors.AsType[*exec.Error](err); ok && strings.HasPrefix(missing.Name, "iptables") {
+		return cure.GetIPTables()
+	}
+	if errors.Is(err, client.ErrUnreachable) {
+		return cure.For(err)
+	}
+	return ""
+}
