@@ -290,13 +290,15 @@ func readDaemon(p *parser, raw json.RawMessage) error {
 		}
 	case ok && network == "tcp":
 		host, port, err := net.SplitHostPort(addr)
-		if err != nil || host == "" || port == "" || len(port) > 5 || strings.Trim(port, "0123456789") != "" || len(addr) > 300 || strings.ContainsAny(addr, "/?# \t\r\n") {
+		isPort := port != "" && len(port) <= 5 && strings.Trim(port, "0123456789") == ""
+		if err != nil || host == "" || !isPort || len(addr) > 300 || strings.ContainsAny(addr, "/?# \t\r\n") {
 			return errors.New("must be tcp://HOST:PORT")
 		}
 	default:
 		return errors.New("must begin with unix:// or tcp://")
 	}
-	p.Daemon.Network, p.Daemon.Address = network, addr
+	p.Daemon.Network = network
+	p.Daemon.Address = addr
 	return nil
 }
 
@@ -305,7 +307,8 @@ func readIPAM(p *parser, raw json.RawMessage) error {
 	if err := json.Unmarshal(raw, &ipam); err != nil {
 		return errors.New("must be an object with a \"type\"")
 	}
-	p.IPAM, p.IPAMType = raw, ipam.Type
+	p.IPAM = raw
+	p.IPAMType = ipam.Type
 	return nil
 }
 

@@ -40,6 +40,6 @@ const (
 	daemon   = "mknetd/internal/"
 	datapath = daemon + "kernel/datapath"
 	bpf      = datapath + "/bpf/"
-	sandbox  = daemon + "sandbox/"
+	sandbox  = "internal/sandbox/"
 	node     = "tests/node/"
 )

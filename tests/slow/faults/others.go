@@ -108,7 +108,7 @@ var others = []fault{
 	},
 	{
 		name:   "a crashed child ends with 0",
-		file:   daemon + "child/run.go",
+		file:   "internal/child/run.go",
 		sound:  "return cmp.Or(status, exitstatus.Crashed), nil",
 		faulty: "return status, nil",
 		pkg:    node + "child",

@@ -172,7 +172,7 @@ var protections = []protection{
 			file:   sandbox + "filter.go",
 			sound:  "\tunix.AF_INET6,\n",
 			faulty: "\tunix.AF_INET6,\n\tunix.AF_VSOCK,\n",
-			pkg:    daemon + "sandbox",
+			pkg:    "internal/sandbox",
 			test:   "TestFilterCoversEachABI",
 		},
 		{
@@ -195,7 +195,7 @@ var protections = []protection{
 	{"the child of `mknetd run --child`", []fault{
 		{
 			name:   "the launcher of a strict child is not strict",
-			file:   daemon + "child/sandboxed.go",
+			file:   "internal/child/sandboxed.go",
 			sound:  "\tc.Args = args\n",
 			faulty: "\tc.Args = args\n\tc.Strict.Writable = append(c.Strict.Writable, \"/var/lib\")\n",
 			pkg:    node + "child",
