@@ -60,6 +60,6 @@ umount -l /old
 mapfile -t mirrors < <(env | grep -iE '^((https?|no)_proxy|MIRROR)=')
 # Real root has no reason to skip a test.
 [ "$role" = root ] || unset MKNET_REQUIRE
-mapfile -t limits < <(env | grep -E '^(MKNET_REQUIRE|TEST_LIMIT)=')
+mapfile -t limits < <(env | grep -E '^(MKNET_REQUIRE|TEST_LIMIT|KVM)=')
 # This shell stays, to collect orphans as an init does.
 env -i HOME=$home TERM=dumb PATH=$path GOPROXY="$proxy" "${mirrors[@]}" "${limits[@]}" "${become[@]}" bash -euxc "$command" || exit

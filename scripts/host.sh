@@ -11,6 +11,9 @@ fail() { # PROBLEM FIX
 # host_arch prints the architecture, as Debian and Go name it.
 host_arch() { uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/'; }
 
+# has_kvm is true if QEMU may use KVM. KVM=no emulates, even if this machine has it.
+has_kvm() { [ "${KVM:-}" != no ] && [ -c /dev/kvm ] && (: <>/dev/kvm) 2>/dev/null; }
+
 is_at_least() { printf '%s\n' "$2" "$1" | sort -C -V; } # VERSION MINIMUM
 
 # mirror_settings prints the settings by which this machine's apt reaches its mirror, such as a proxy or a snapshot.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Unpacks Debian's newest virtme-ng into bin/virtme-ng, for `make bench-job`.
+# Unpacks Debian's newest virtme-ng into bin/virtme-ng, for `make bench ONLY=job`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 scripts/setup.sh scripts/{debian,virtme-ng}-packages.txt

@@ -2,7 +2,7 @@
 # Runs the tests of suites of tests/lab/suite. bin/SUITE.json gets the time and the output of each.
 #
 # usage: tests/run.sh SUITE[,SUITE] [DIRECTORY... [-- FLAG...]]    default: all directories
-#        SUITE is test, test-node, test-pages, test-slow, sweep, check-bugs or attack
+#        SUITE is test, integration, or a target that a test names in suite.Target
 . "$(dirname "$0")/lab/rig.sh"
 suite=$1
 shift
@@ -13,7 +13,7 @@ while [ $# -gt 0 ] && [ "$1" != -- ]; do
 done
 [ $# = 0 ] || shift
 # The long packages come first, so that none of them runs alone at the end.
-[ ${#directories[@]} -gt 0 ] || directories=(tests/slow tests/node scripts tests mknetd mk-cni mk-agent shim spec internal)
+[ ${#directories[@]} -gt 0 ] || directories=(tests/node/{cli,child} tests/slow tests/node scripts tests mknetd mk-cni mk-agent shim spec internal)
 
 has_marker() { grep -qE "^	suite\.($2)" "$1"/*_test.go; } # DIRECTORY PATTERN
 
@@ -21,13 +21,8 @@ has_marker() { grep -qE "^	suite\.($2)" "$1"/*_test.go; } # DIRECTORY PATTERN
 belongs_to() { # SUITE DIRECTORY
 	case $1 in
 	test) ! has_marker "$2" 'Package\(' || has_marker "$2" 'Quick\(' ;;
-	test-node) has_marker "$2" 'Node\(|Package\(.*"test-node"' ;;
-	test-slow) has_marker "$2" 'Slow\(|Package\(.*"test-slow"' ;;
-	test-pages) grep -qF '.md"' "$2"/*_test.go ;;
-	check-bugs) has_marker "$2" 'Target\(t, "check-bugs"' ;;
-	sweep) has_marker "$2" 'Sweep\(' ;;
-	attack) has_marker "$2" 'Attack\(|Package\(.*"attack"' ;;
-	*) echo "run.sh: there is no suite $1; see the top of this script" >&2; exit 2 ;;
+	integration) has_marker "$2" 'Slow\(|Package\("integration"' ;;
+	*) has_marker "$2" "Target\(t, \"$1\"" ;;
 	esac
 }
 
@@ -41,9 +36,11 @@ for package in $(go list -e -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPat
 	done
 done
 
+[ ${#packages[@]} -gt 0 ] || { echo "run.sh: ${directories[*]} has no test of $suite" >&2; exit 2; }
+
 case $suite in
 test) limit=${TEST_LIMIT:-6m} ;;
-sweep | check-bugs | attack) limit=1h ;; # each of their many cases has a time limit of its own
+sweep | faults) limit=1h ;; # each of their many cases has a time limit of its own
 esac
 
 TIMEFORMAT='%R s, with %U s of CPU time in programs and %S s in the kernel'

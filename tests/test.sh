@@ -9,8 +9,8 @@ umask 022 # some tests run the programs as other users
 check_build
 why=$(why_no_private_host)
 if [[ -z $why && " ${TESTFLAGS:-}" == *" -run"* ]]; then # a named test can be of either target
-	make -s build-tests
-	MKNET_REQUIRE=all exec tests/run.sh test,test-node,test-pages
+	make -s build-integration
+	MKNET_REQUIRE=all exec tests/run.sh test,integration
 fi
 [ "${CI:-false}" = false ] || MKNET_REQUIRE=all
 if [ -z "$why" ]; then
@@ -34,10 +34,8 @@ make -s build
 status=0
 tests/run.sh test || status=$?
 cat <<'END'
-make test has left these to other targets, which need root:
-  make test-node   each feature and failure of a whole node, and the installation
-  make test-pages  the commands of the manual
-  make test-slow   the long tests of data path, cluster, floods and CNI conformance
-  make help        lists the rest: upgrades, Docker, Kubernetes, other kernels
+make test has left the longer tests to other targets, which need root:
+  make integration  each feature and failure of a whole node, and the manual's commands
+  make help         lists the rest: upgrades, other kernels, Docker, Kubernetes
 END
 exit $status

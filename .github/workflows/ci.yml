@@ -1,4 +1,4 @@
-# Runs each part of .ci/run as a job, and vulncheck and the README's two commands on the bare runner.
+# Each change gets the targets of .ci/run. Once a week, the other targets of `make release` and `make soak` run.
 # actionlint checks this file, but it has not run on GitHub.
 name: CI
 
@@ -7,7 +7,7 @@ on:
     branches: [main]
   pull_request:
   schedule:
-    - cron: "17 2 * * *"
+    - cron: "17 2 * * 0"
   workflow_dispatch:
 
 permissions:
@@ -23,11 +23,11 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [quick, slow, children, sandbox, sweep, race, real]
+        target: [lint, lint-ci, demo, test, integration, race]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     env:
-      PART: ${{ matrix.part }}
+      TARGET: ${{ matrix.target }}
     # The targets install Debian's packages. Tests make namespaces, load eBPF programs and mount
     # overlays. The volumes keep those off the container's own overlay, because Linux limits their depth.
     # Each host of the test cluster needs a cgroup right below the machine's root cgroup.
@@ -56,7 +56,7 @@ jobs:
         run: |
           setting=/proc/sys/kernel/apparmor_restrict_unprivileged_userns
           if [ -e "$setting" ]; then echo 0 > "$setting"; fi
-      - run: .ci/run "$PART"
+      - run: make "$TARGET"
 
   # The runner is a VM with sudo. Its /dev/kvm is closed to the user, and its Go is older than that of go.mod.
   readme:
@@ -96,32 +96,18 @@ jobs:
           cache: false
       - run: make vulncheck
 
-  # GitHub ends a job after six hours, and these parts can take longer. So each of their steps gets a job.
-  list:
+  weekly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    runs-on: ubuntu-24.04
-    timeout-minutes: 5
-    outputs:
-      names: ${{ steps.list.outputs.names }}
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - id: list
-        run: |
-          . .ci/steps.sh
-          names=$(steps_of gate nightly | jq -cnR '[inputs]')
-          echo "names=$names" >> "$GITHUB_OUTPUT"
-
-  scheduled:
-    needs: list
     strategy:
       fail-fast: false
       matrix:
-        part: ${{ fromJSON(needs.list.outputs.names) }}
+        target:
+          [crash-short, compat, vm, runtimes, package,
+           sweep, crash, churn, floods, load, daily, browsers, alerts, fuzz, faults, race-unit, race-node,
+           twokernel, jobs, child-workdays, kernels-child, kernels, strict, callers, walk, clusters, fresh]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     env:
-      PART: ${{ matrix.part }}
+      TARGET: ${{ matrix.target }}
     container: *debian
     steps: *steps

@@ -18,7 +18,7 @@ var images = flag.String("images", "twokernel", "folder below bin with the kerne
 // `make kernels` runs it for each kernel. The host and the child are virtual machines.
 func TestKernel(t *testing.T) {
 	bin := filepath.Dir(netlab.Program(t, "mknetd"))
-	vm := twokernel.Machine{Images: bin + "/" + *images, OwnClock: true}
+	vm := twokernel.Machine{Images: bin + "/" + *images, OwnClock: true, KVM: netlab.HasKVM()}
 	run := func(name string, story func(*demo)) {
 		t.Run(name, func(t *testing.T) {
 			s := &show{out: t.Output(), brief: true}

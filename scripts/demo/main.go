@@ -38,16 +38,15 @@ func main() {
 	flag.StringVar(&o.bin, "bin", "bin", "directory with mknet's programs")
 	flag.StringVar(&o.kernel, "kernel", "", "directory of kernel.sh, for run --child (default: BIN/kernels/6.1)")
 	flag.StringVar(&o.vm.Images, "images", "", "directory of image.sh, for virtual machines (default: BIN/twokernel)")
-	flag.BoolVar(&o.vm.KVM, "kvm", false, "use KVM")
 	flag.Parse()
 	o.stage = cmp.Or(flag.Arg(0), "namespaces")
 	o.kernel = cmp.Or(o.kernel, o.bin+"/kernels/6.1")
 	o.vm.Images = cmp.Or(o.vm.Images, o.bin+"/twokernel")
+	o.vm.KVM = netlab.HasKVM()
 
 	if o.stage == "kernels" {
 		os.Exit(o.run())
 	}
-	netlab.KeepKVM = o.vm.KVM
 	netlab.Private(o.run)
 }
 

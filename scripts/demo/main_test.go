@@ -14,12 +14,12 @@ import (
 var stage = flag.String("stage", "namespaces", "see main.go; the other stages need the files of `make twokernel`")
 
 func TestMain(m *testing.M) {
-	suite.Package("test-node")
+	suite.Package("integration")
 	netlab.Main(m)
 }
 
 func play(s *show, bin, stage string, story func(*demo)) error {
-	return playWith(twokernel.Machine{Images: bin + "/twokernel"}, s, bin, stage, story)
+	return playWith(twokernel.Machine{Images: bin + "/twokernel", KVM: netlab.HasKVM()}, s, bin, stage, story)
 }
 
 func TestStory(t *testing.T) {

@@ -18,8 +18,6 @@ if has apt-get; then
 	lists+=(scripts/debian-packages.txt)
 fi
 [ -n "$why_virtual" ] || lists+=(scripts/child-packages.txt)
-kvm=false
-if [ "${KVM:-}" != no ] && [ -c /dev/kvm ] && (: <>/dev/kvm) 2>/dev/null; then kvm=true; fi
 
 if [ -n "$why_virtual" ]; then
 	echo "demo: The host and the child will both run in QEMU, because $why_virtual."
@@ -28,7 +26,7 @@ else
 	echo "demo: The host will have private namespaces on this kernel. The child will run in QEMU."
 	duration="20 seconds"
 fi
-if $kvm; then
+if has_kvm; then
 	echo "demo: QEMU will use KVM if that works. To do without it: make demo KVM=no"
 else
 	echo "demo: QEMU will emulate the CPU, without KVM."
@@ -52,10 +50,10 @@ if [ -z "$why_virtual" ]; then
 	# If the download fails, the demo finds that this host has no vsock.
 	if [ ! -c /dev/vhost-vsock ] && has apt-get; then scripts/vsock-device.sh || true; fi
 	status=0
-	bin/tools/demo -kvm=$kvm -kernel bin/kernels/$kernel namespaces || status=$?
+	bin/tools/demo -kernel bin/kernels/$kernel namespaces || status=$?
 	[ $status = $host_is_unfit ] || exit $status
 	echo "demo: So the host will run in QEMU too."
 fi
 ln -s "$PWD/bin/kernels/$kernel"/{vmlinuz,kernel} "$work"
 FOR_TESTS=no tests/real/twokernel/image.sh bin "$work" $kernel
-TMPDIR=$work bin/tools/demo -kvm=$kvm -images "$work" kernels
+TMPDIR=$work bin/tools/demo -images "$work" kernels

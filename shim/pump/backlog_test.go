@@ -94,7 +94,6 @@ func TestSmallPacketsDoNotStarveBulk(t *testing.T) {
 }
 
 func TestFloodOfSmallPacketsSharesWithBulk(t *testing.T) {
-	suite.Attack(t)
 	b := new(backlog)
 	for i := range uint32(500) {
 		b.put(ofFlow(22, small, i))

@@ -22,7 +22,6 @@ import (
 	"mknet/spec/fdpass"
 	wire "mknet/spec/pump"
 	"mknet/tests/lab/netlab"
-	"mknet/tests/lab/suite"
 )
 
 const (
@@ -372,7 +371,6 @@ func TestKernelUDPKeepsBoundaries(t *testing.T) {
 }
 
 func TestKernelSpoofedSource(t *testing.T) {
-	suite.Attack(t)
 	netlab.Clean(t)
 	l := newLink(t)
 	l.begin(t)
@@ -395,7 +393,6 @@ func TestKernelSpoofedSource(t *testing.T) {
 // TestKernelHostileHeaders sends headers that the kernel would accept. The pump must drop
 // them.
 func TestKernelHostileHeaders(t *testing.T) {
-	suite.Attack(t)
 	netlab.Clean(t)
 	l := newLink(t, linkVariants["one lane"])
 	a, b := stream(t)

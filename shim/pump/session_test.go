@@ -13,7 +13,6 @@ import (
 	"mknet/internal/link/idle"
 	"mknet/spec/api"
 	wire "mknet/spec/pump"
-	"mknet/tests/lab/suite"
 )
 
 // TestBothWays carries packets of many sizes, with each combination of virtio-net headers,
@@ -278,7 +277,6 @@ func TestQueueGone(t *testing.T) {
 }
 
 func TestSpoofedIsDropped(t *testing.T) {
-	suite.Attack(t)
 	bubble(t, func(t *testing.T) {
 		r, peers, kernel, c := alone(t, func(c *Config, _ []Lane) { c.AllowedSource = netip.MustParseAddr("172.30.0.2") })
 		for i, src := range []byte{3, 2, 4, 2} {

@@ -15,7 +15,6 @@ import (
 	"github.com/mdlayher/vsock"
 
 	"mknet/spec/pump"
-	"mknet/tests/lab/suite"
 )
 
 func sprint(format string, v any) string { return fmt.Sprintf(format, v) }
@@ -163,7 +162,6 @@ func testChangedByteOfTheAgentEndsTheHandshake(t *testing.T) {
 }
 
 func TestSlowPeerIsCutOff(t *testing.T) {
-	suite.Attack(t)
 	synctest.Test(t, func(t *testing.T) {
 		p := newPipes()
 		a := startAgent(t, p, nil)
@@ -188,7 +186,6 @@ func TestSlowPeerIsCutOff(t *testing.T) {
 }
 
 func TestStrangersAreBoundedInNumber(t *testing.T) {
-	suite.Attack(t)
 	synctest.Test(t, func(t *testing.T) {
 		p := newPipes()
 		a := startAgent(t, p, func(s *Server, _ *recorder) { s.MaxHandshakes = 3 })

@@ -5,8 +5,6 @@ import (
 	"encoding/binary"
 	"net/netip"
 	"testing"
-
-	"mknet/tests/lab/suite"
 )
 
 var (
@@ -49,7 +47,6 @@ func uso(size uint16) VnetHeader                        { return VnetHeader{Vnet
 func with(h VnetHeader, f func(*VnetHeader)) VnetHeader { f(&h); return h }
 
 func TestCheckVnet(t *testing.T) {
-	suite.Attack(t)
 	const mtu = 1400
 	tests := []struct {
 		name string
@@ -154,7 +151,6 @@ func TestCheckVnet(t *testing.T) {
 
 // The kernel must not write a checksum into bytes that firewall and policy have checked.
 func TestUnusualChecksumIsFilledIn(t *testing.T) {
-	suite.Attack(t)
 	c := Check{MTUBytes: 1400, Source: child}
 	for _, tt := range []struct {
 		name    string

@@ -19,7 +19,7 @@ import (
 
 func TestMain(m *testing.M) {
 	asOther()
-	suite.Package("test-node")
+	suite.Package("integration")
 	netlab.Main(m)
 }
 

@@ -15,7 +15,7 @@ import (
 	"mknet/tests/lab/netlab"
 )
 
-// nodeMeasures are the measures of `make bench-node`, and those of a pod's way out.
+// nodeMeasures are the measures of `make bench ONLY=node`, and those of a pod's way out.
 var nodeMeasures = map[string]func(*node, time.Duration, report.Sample) error{
 	"parallel-calls": (*node).parallelCalls, "single-calls": (*node).singleCalls, "requests": (*node).requests, "streams": (*node).streams,
 	"doctor": (*node).doctor, "top": (*node).top, "idle-cpu": (*node).idleCPU, "idle-memory": (*node).memory,

@@ -16,7 +16,7 @@ func atMost(bound float64) report.Goal { return report.Goal{AtMost: true, Bound:
 
 const usualParts = "start,memory,calls,parallel,dual,disk,busy,first,run,docker,gbit,full"
 
-// benchNode runs the parts of `make bench-node`. It goes on after an error, because the
+// benchNode runs the parts of `make bench ONLY=node`. It goes on after an error, because the
 // other parts take minutes.
 func benchNode(o options) (all report.Figures, err error) {
 	parts := map[string]func(options) (report.Figures, error){

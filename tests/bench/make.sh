@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# The steps of `make bench-NAME`.
+# The steps of `make bench`.
 #
-# usage: make.sh NAME
+# usage: make.sh [PART...]    default: all
 . "$(dirname "$0")/../lab/rig.sh"
 
 build_peers() { go build -C tests/bench/peers -ldflags -s -o "$PWD/bin/peers/" tool; }
@@ -9,14 +9,14 @@ build_peers() { go build -C tests/bench/peers -ldflags -s -o "$PWD/bin/peers/" t
 # tables prints the tables of a package's benchmarks, without Go's own figures.
 tables() { go test -run '^$' -bench "$1" -benchtime 1x "$2" | grep -v ' ns/op'; }
 
-case $1 in
-job)
+bench_job() {
 	scripts/child-tools.sh 6.1
 	scripts/virtme-ng.sh
 	read -ra flags <<<"${BENCH_FLAGS:-}"
 	go run ./tests/bench job -idle 2m "${flags[@]}"
-	;;
-pump)
+}
+
+bench_pump() {
 	scripts/child-tools.sh 6.1
 	# The benchmark names the peers that are missing.
 	build_peers || true
@@ -28,44 +28,62 @@ pump)
 		flags=(-older "bin/releases/$release" "${flags[@]}")
 	fi
 	go run ./tests/bench pump -seconds 0.4 "${flags[@]}"
-	;;
-vsock)
+}
+
+bench_vsock() {
+	make -s build-demo
 	scripts/setup.sh tests/real/twokernel/packages.txt
 	build_peers
 	go build -ldflags -s -o bin/tools/ ./tests/bench
 	tests/bench/vsock-image.sh bin 6.12
 	bin/tools/bench vsock -rounds 3 -seconds 0.2
-	;;
-vm)
+}
+
+bench_vm() {
 	scripts/setup.sh tests/bench/packages.txt
 	scripts/child-tools.sh 6.12
 	go build -ldflags -s -o bin/tools/ ./tests/bench
 	bin/tools/bench vm -rounds 3 -kernel 6.12
-	;;
-children)
+}
+
+bench_children() {
 	go run ./tests/bench children -idle 2m
 	go run ./tests/bench children -idle 2m -children 1000
-	;;
-pods)
+}
+
+bench_pods() {
+	make -s reference
 	go run ./tests/bench pods
-	;;
-policy)
+}
+
+bench_policy() {
 	scripts/setup.sh tests/bench/packages.txt
 	tables '^Benchmark(Policy|Trace)$' ./mknetd/internal/kernel/datapath
 	tables '^BenchmarkPacket$' ./mknetd/internal/kernel/firewall
 	go run ./tests/bench policy -rounds 15
-	;;
-node)
+}
+
+bench_node() {
+	make -s reference engines
 	scripts/setup.sh tests/bench/packages.txt
 	read -ra flags <<<"${BENCH_FLAGS:-}"
 	go run ./tests/bench node "${flags[@]}"
-	;;
-sandbox)
+}
+
+bench_sandbox() {
+	make -s bin/other/mknetd
 	scripts/setup.sh tests/bench/sandbox/packages.txt
 	go run ./tests/bench/sandbox
-	;;
-cluster)
+}
+
+bench_cluster() {
 	go test -run '^$' -bench '^BenchmarkCluster$' -benchtime 1x -count 3 -timeout 30m ./mknetd/internal/cluster
 	go_test -v -run '^TestAllowListChangesSoon$' ./mknetd/internal/cluster
-	;;
-esac
+}
+
+parts=(pump vsock vm children pods policy node sandbox job cluster)
+for part; do
+	[[ " ${parts[*]} " == *" $part "* ]] || { echo "bench: there is no part $part; use: ${parts[*]}" >&2; exit 2; }
+done
+[ $# -gt 0 ] || set -- "${parts[@]}"
+for part; do "bench_$part"; done

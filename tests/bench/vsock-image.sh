@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Makes the boot files of `make bench-vsock`: the image of tests/real/twokernel, with the benchmark
+# Makes the boot files of `make bench ONLY=vsock`: the image of tests/real/twokernel, with the benchmark
 # and its peers in /bench.
 #
 # usage: vsock-image.sh BIN KERNEL    BIN has the programs; BIN/bench-vsock gets vmlinuz and initramfs

@@ -61,7 +61,7 @@ func benchVsock(o options) (report.Figures, error) {
 	guest := twokernel.Machine{Images: images, OwnClock: true, MemoryMiB: 1024}
 	shell, kernel, err := guest.Boot("", images+"/console.log")
 	if err != nil {
-		return nil, fmt.Errorf("boot the image of make bench-vsock: %w", err)
+		return nil, fmt.Errorf("boot the image of make bench ONLY=vsock: %w", err)
 	}
 	defer shell.Kill()
 	rounds, err := o.measure(names, func(name string) (s report.Sample, err error) {
@@ -86,7 +86,7 @@ func benchVsock(o options) (report.Figures, error) {
 // printVsockSample runs in the guest. Its arguments are the name of a link, and the window.
 func printVsockSample(args []string) error {
 	if filepath.Dir(self) != guestBin || len(args) != 2 {
-		return errors.New(vsockSample + " is only for the guest of make bench-vsock")
+		return errors.New(vsockSample + " is only for the guest of make bench ONLY=vsock")
 	}
 	window, err := time.ParseDuration(args[1])
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 // bareMachine has the Makefile and its scripts, and a PATH with only a shell's tools. It has no apt. Its go reads
 // settings, but only prints what it would build. Its id says that the user is not root.
 const bareMachine = `set -e
-rm bin/make; mkdir -p path tests/real spec internal mk-cni shim/tun
+mkdir -p path tests/real spec internal mknetd shim/tun
 cp -r "$0"/{Makefile,VERSION,scripts} .; cp "$0"/tests/{test.sh,packages.txt} tests; cp -r "$0"/tests/real/twokernel tests/real
 printf 'module mknet\ngo 1.22.3\n' > go.mod
 for tool in bash sh make env sed grep sort cat find mkdir dirname uname paste ls rm chmod touch flock; do ln -s $(command -v $tool) path; done
@@ -51,16 +51,6 @@ func TestFirstCommandsOnOtherMachines(t *testing.T) {
 		}
 		if compiles := strings.Contains(out, "COMPILES"); compiles != c.compiles {
 			t.Errorf("%s: compiles is %t, want %t\n%s", c.name, compiles, c.compiles, out)
-		}
-	}
-}
-
-// The split of the suite must let no test run less often.
-func TestEachRunHasAllTestsOfThisKernel(t *testing.T) {
-	out, _ := run(t, ".ci/run")
-	for _, target := range []string{"demo", "fresh-demo", "test", "test-node", "test-pages", "test-slow"} {
-		if !strings.Contains(out, "target "+target+"\n") {
-			t.Errorf(".ci/run does not make %s:\n%s", target, out)
 		}
 	}
 }

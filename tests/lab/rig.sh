@@ -2,6 +2,7 @@
 # Start such a script by its target, because make builds the programs and sets GOFLAGS.
 #
 # TESTFLAGS adds flags of `go test`, such as -v or -run NAME.
+# KVM=no emulates all virtual machines, even if this machine has KVM.
 # TEST_LIMIT is the time after which a test counts as hung. It holds for each test with a private host, and for any other
 # package as a whole. A script sets `limit` for a long test.
 set -euo pipefail

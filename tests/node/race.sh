@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The steps of `make race-node`. RACE_TESTS=test-slow (or sweep) takes the tests of that target.
+# The steps of `make race-node`. RACE_TESTS=sweep takes the tests of that target.
 . "$(dirname "$0")/../lab/rig.sh"
 CGO_ENABLED=1 go_test -race -run TestRace ./tests/lab/netlab # proves that a report fails a test
 make build BIN=bin/race CGO_ENABLED=1 GOFLAGS="$GOFLAGS -race"
@@ -11,4 +11,4 @@ for other in bin/*; do
 done
 # mk-shim's seccomp filter refuses rseq, and glibc would then end the program.
 export TEST_LIMIT=${TEST_LIMIT:-25m}
-MKNET_PROGRAMS=bin/race GLIBC_TUNABLES=glibc.pthread.rseq=0 tests/run.sh "${RACE_TESTS:-test,test-node,test-pages}" tests/node
+MKNET_PROGRAMS=bin/race GLIBC_TUNABLES=glibc.pthread.rseq=0 tests/run.sh "${RACE_TESTS:-test,integration}" tests/node

@@ -46,7 +46,7 @@ func application(t *testing.T, compiler string, flags ...string) (dir string) {
 const originRpath = "-Wl,--disable-new-dtags,-rpath,$ORIGIN/../lib"
 
 func TestCommandStartsWithOnlyTheArchive(t *testing.T) {
-	suite.Node(t)
+	suite.Slow(t)
 	t.Parallel()
 	glibc := application(t, "gcc", originRpath)
 	musl := application(t, "musl-gcc", originRpath)
@@ -81,7 +81,7 @@ func TestCommandStartsWithOnlyTheArchive(t *testing.T) {
 }
 
 func TestCommandOutsideTheChildsPath(t *testing.T) {
-	suite.Node(t)
+	suite.Slow(t)
 	dir := t.TempDir()
 	writeFile(t, dir+"/greet", "#!/bin/sh\necho hello")
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
@@ -111,7 +111,7 @@ func TestEnvWithAnotherPath(t *testing.T) {
 }
 
 func TestMissingLibrary(t *testing.T) {
-	suite.Node(t)
+	suite.Slow(t)
 	t.Parallel()
 	dir := application(t, "gcc")
 	options := Options{Command: []string{dir + "/bin/app"}}
@@ -127,7 +127,7 @@ func TestMissingLibrary(t *testing.T) {
 }
 
 func TestAddedLibrariesAreFound(t *testing.T) {
-	suite.Node(t)
+	suite.Slow(t)
 	t.Parallel()
 	for _, compiler := range []string{"gcc", "musl-gcc"} {
 		dir := application(t, compiler, "-Wl,--disable-new-dtags,-rpath,/app")
@@ -146,7 +146,7 @@ func TestAddedLibrariesAreFound(t *testing.T) {
 }
 
 func TestThreadCanExit(t *testing.T) {
-	suite.Node(t)
+	suite.Slow(t)
 	t.Parallel()
 	dir := t.TempDir()
 	source := `void pthread_exit(void *); int main(void) { pthread_exit(0); }`
@@ -171,7 +171,7 @@ func TestUnreadableProgramGetsAWarning(t *testing.T) {
 }
 
 func TestProgramIsNeverRun(t *testing.T) {
-	suite.Node(t)
+	suite.Slow(t)
 	t.Parallel()
 	dir := t.TempDir()
 	run(t, dir, []byte(`int creat(const char *, int); int main(void) { creat("`+dir+`/ran", 0600); }`),

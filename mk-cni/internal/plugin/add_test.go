@@ -22,7 +22,6 @@ import (
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
-	"mknet/tests/lab/suite"
 )
 
 // Each CNI version has its own result.
@@ -399,7 +398,6 @@ func TestUncacheableAddIsRolledBack(t *testing.T) {
 
 // Of several ADDs of one attachment at once the first wins.
 func TestSeveralADDsAtOnce(t *testing.T) {
-	suite.Attack(t)
 	l := newLab(t)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

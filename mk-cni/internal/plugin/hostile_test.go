@@ -12,12 +12,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/spec/delqueue"
-	"mknet/tests/lab/suite"
 )
 
 // An input of thousands of unknown keys is refused quickly and fills no log.
 func TestManyUnknownKeys(t *testing.T) {
-	suite.Attack(t)
 	l := newLab(t)
 	logFile := filepath.Join(t.TempDir(), "mk-cni.log")
 	members := []string{`"log-file":"` + logFile + `"`}
@@ -46,7 +44,6 @@ func TestManyUnknownKeys(t *testing.T) {
 
 // GC refuses an unreadable list even if the input has many other problems.
 func TestGCListAmongManyProblems(t *testing.T) {
-	suite.Attack(t)
 	l := newLab(t)
 	l.ok(l.add())
 	var members []string
@@ -101,7 +98,6 @@ func TestStatusChecksOurFolders(t *testing.T) {
 
 // DEL with a cache entry of 1 GB reads none of it.
 func TestHugeCacheEntry(t *testing.T) {
-	suite.Attack(t)
 	l := newLab(t)
 	l.ok(l.add())
 	must(t, os.Truncate(filepath.Join(l.cache, l.cacheFiles()[0]), 1<<30))
@@ -112,7 +108,6 @@ func TestHugeCacheEntry(t *testing.T) {
 // mk-cni does not write to a log-file that may belong to others: a link, a FIFO, the file
 // of another user.
 func TestHostileLogFiles(t *testing.T) {
-	suite.Attack(t)
 	l := newLab(t)
 	dir := t.TempDir()
 	target := filepath.Join(dir, "target")
@@ -139,7 +134,6 @@ func TestHostileLogFiles(t *testing.T) {
 
 // DEL succeeds with CNI_ARGS that ADD refuses.
 func TestOddArguments(t *testing.T) {
-	suite.Attack(t)
 	for _, tc := range []struct {
 		args  string
 		words []string // nil: accepted

@@ -19,7 +19,6 @@ import (
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
-	"mknet/tests/lab/suite"
 )
 
 // panicEnv makes this test binary run the plugin with a daemon that panics.
@@ -227,7 +226,6 @@ func TestExactlyOneDocument(t *testing.T) {
 }
 
 func TestHugeInputChangesNothing(t *testing.T) {
-	suite.Attack(t)
 	l := newLab(t)
 	in := l.add()
 	in.stdin = text(l.conf(invocation{members: `"_pad":"` + strings.Repeat("x", input.MaxBytes) + `"`}))

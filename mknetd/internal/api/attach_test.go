@@ -18,7 +18,6 @@ import (
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
-	"mknet/tests/lab/suite"
 )
 
 var sampleGen = endpoint.NewGeneration()
@@ -172,7 +171,6 @@ func TestAttachCallerVanishes(t *testing.T) {
 
 // Wrong answers of a server only cause errors in the client.
 func TestAttachHostileServer(t *testing.T) {
-	suite.Attack(t)
 	const upgrade = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: mknet-attach/1\r\n\r\n"
 	for _, c := range []struct {
 		name, answer string

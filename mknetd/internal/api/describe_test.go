@@ -7,13 +7,10 @@ import (
 	"testing"
 
 	"github.com/prometheus/procfs"
-
-	"mknet/tests/lab/suite"
 )
 
 // A caller chooses its name, and must not shift the fields after it.
 func TestCallersWithOddNames(t *testing.T) {
-	suite.Attack(t)
 	sleep, err := exec.LookPath("sleep")
 	if err != nil {
 		t.Fatal(err)

@@ -20,7 +20,6 @@ import (
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
-	"mknet/tests/lab/suite"
 )
 
 // gate is an engine. Its Create waits until the test opens it.
@@ -167,7 +166,6 @@ func TestCallerHangsUp(t *testing.T) {
 
 // Slow callers only keep a connection, and only for a limited time.
 func TestSlowCallers(t *testing.T) {
-	suite.Attack(t)
 	// call starts a server that waits so long for a request, and sends it the text.
 	call := func(t *testing.T, wait time.Duration, text string) (*served, net.Conn) {
 		s := serve(t, &fake{}, func(c *api.Config) { c.Limits = api.Limits{Changes: 1, Header: wait, Body: wait} })
@@ -204,7 +202,6 @@ func TestSlowCallers(t *testing.T) {
 }
 
 func TestTooManyConnections(t *testing.T) {
-	suite.Attack(t)
 	s := serve(t, &fake{}, func(c *api.Config) { c.Limits = api.Limits{Conns: 3} })
 	var held []net.Conn
 	for range 3 {
@@ -310,7 +307,6 @@ func TestReadsPassHangingChecks(t *testing.T) {
 // With 1,000 calls at once, only a limited number runs or waits. The others get a
 // retryable error at once, and the server frees their resources.
 func TestAThousandCallsAtOnce(t *testing.T) {
-	suite.Attack(t)
 	const calls, places, queue = 1000, 8, 32
 	g := newGate()
 	s := serve(t, &g.fake, func(c *api.Config) {
@@ -383,7 +379,6 @@ func TestMetricsMayTakeLongerThanAReply(t *testing.T) {
 // If a caller does not read its reply, the server disconnects after Limits.Reply.
 // Others get answers meanwhile.
 func TestSlowReader(t *testing.T) {
-	suite.Attack(t)
 	many := make([]endpoint.Endpoint, 2000)
 	for i := range many {
 		many[i] = sample(att)

@@ -55,7 +55,6 @@ func TestLineRequests(t *testing.T) {
 }
 
 func TestLineFromSlowCaller(t *testing.T) {
-	suite.Attack(t)
 	s := serve(t, &fake{}, func(cfg *api.Config) { cfg.Limits.Body = 50 * time.Millisecond })
 	s.wantLine(t, `{"version"`, "within 50ms")
 }
@@ -89,7 +88,6 @@ func TestLineSharesLimitsAndEndsWithItsCaller(t *testing.T) {
 }
 
 func TestLineFromStrangers(t *testing.T) {
-	suite.Attack(t)
 	suite.Root(t)
 	s := serve(t, &fake{}, func(cfg *api.Config) { cfg.Socket = filepath.Join("/run", t.Name()) })
 	if err := os.Chmod(s.socket, 0o666); err != nil {

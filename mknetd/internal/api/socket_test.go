@@ -236,7 +236,6 @@ func callAsMain(socket string) {
 
 // Connections of other users do not use up the places of root.
 func TestPlacesOfRoot(t *testing.T) {
-	suite.Attack(t)
 	suite.Root(t)
 	const gid, conns = 4242, 3
 	base, err := os.MkdirTemp("/run", "places-")

@@ -316,7 +316,7 @@ func TestAllowListOnlyNarrows(t *testing.T) {
 }
 
 func TestAllowListNarrows(t *testing.T) {
-	suite.Node(t)
+	suite.Slow(t)
 	listsOnlyNarrow(t, 0, seedsAtOnce)
 }
 

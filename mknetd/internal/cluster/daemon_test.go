@@ -24,7 +24,6 @@ import (
 	"mknet/tests/lab/kube"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
-	"mknet/tests/lab/suite"
 )
 
 // addFunc makes a pod of a RuntimeClass and calls mk-cni with the CNI list from mknetd.
@@ -170,7 +169,6 @@ func TestOtherNodesBesideVPN(t *testing.T) {
 
 // Only nodes of the cluster can put packets into the tunnel: no pod, and no other machine.
 func TestForgedTunnelPackets(t *testing.T) {
-	suite.Attack(t)
 	_, n, add := startDualNode(t)
 	victim, ns := add("web", "")
 	_, attacker := add("attacker", "")

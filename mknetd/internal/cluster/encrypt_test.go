@@ -40,7 +40,7 @@ func sendTo(t *testing.T, from *netlab.Namespace, to ...netip.Addr) {
 }
 
 func TestEncryptionRollsOutAndBackWithoutLoss(t *testing.T) {
-	suite.Sweep(t)
+	suite.Target(t, "sweep")
 	r := newRack(t)
 	all := []*blade{r.plug(1), r.plug(2), r.plug(3)}
 	rollOut("never", all...)
@@ -209,7 +209,7 @@ func TestDamagedKeyOfNodeLosesNoPacket(t *testing.T) {
 }
 
 func TestRequireTakesOnlyEncryptedPacketsOfKernels(t *testing.T) {
-	suite.Node(t)
+	suite.Slow(t)
 	r := newRack(t)
 	one, two := r.plug(1), r.plug(2)
 	rollOut("require", one, two)

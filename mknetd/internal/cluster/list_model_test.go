@@ -83,12 +83,12 @@ type listUser struct {
 // A node of a cluster serves no Docker. So the pod has a host of its own, and gets the same edits.
 
 func TestListsFollowTheirModel(t *testing.T) {
-	suite.Node(t)
+	suite.Slow(t)
 	playOnOneNode(t, 1, 24)
 }
 
 func TestListOfAPodFollowsItsModel(t *testing.T) {
-	suite.Node(t)
+	suite.Slow(t)
 	playOnAPod(t, 1, 24)
 }
 

@@ -25,7 +25,6 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 	"mknet/tests/lab/netlab"
-	"mknet/tests/lab/suite"
 	"mknet/tests/node/docs"
 )
 
@@ -234,7 +233,6 @@ func TestListener(t *testing.T) {
 
 // Users of the host cannot use up mknetd's descriptors with connections.
 func TestListenerTakesFewConnections(t *testing.T) {
-	suite.Attack(t)
 	l, err := New(full(), full().Collect).Listen(context.Background(), "127.0.0.1:0", slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)

@@ -18,7 +18,6 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/spec/pump"
 	"mknet/tests/lab/netlab"
-	"mknet/tests/lab/suite"
 )
 
 func TestCarriesAndLeavesInOrder(t *testing.T) {
@@ -70,7 +69,6 @@ func TestComesBackWithTheAgent(t *testing.T) {
 }
 
 func TestChildCannotFillTheLog(t *testing.T) {
-	suite.Attack(t)
 	netlab.Clean(t)
 	d, c := newDaemon(t), newChild(t)
 	c.leaves = true

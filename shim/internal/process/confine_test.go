@@ -60,7 +60,6 @@ func destroy(others string) map[string]error {
 
 // These refusals must not depend on the version of Landlock.
 func TestConfineWithSeccompAlone(t *testing.T) {
-	suite.Attack(t)
 	_, others, inside := ownProcess(t)
 	if !inside {
 		return
@@ -83,7 +82,6 @@ func TestConfineWithSeccompAlone(t *testing.T) {
 }
 
 func TestConfine(t *testing.T) {
-	suite.Attack(t)
 	own, others, inside := ownProcess(t)
 	if !inside {
 		return
@@ -135,7 +133,6 @@ func TestConfine(t *testing.T) {
 
 // A container or a unit may have taken a capability that the shim would keep.
 func TestConfineWithoutAWantedCapability(t *testing.T) {
-	suite.Attack(t)
 	if _, _, inside := ownProcess(t); !inside {
 		return
 	}
@@ -152,7 +149,6 @@ func TestConfineWithoutAWantedCapability(t *testing.T) {
 }
 
 func TestConfineKeepsThePriority(t *testing.T) {
-	suite.Attack(t)
 	if _, _, inside := ownProcess(t); !inside {
 		return
 	}

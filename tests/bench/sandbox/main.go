@@ -4,7 +4,7 @@
 //	usage: go run ./tests/bench/sandbox [-parts first,query,connect,tls,set] [-connections N]
 //	                                    [-size N] [-rounds N] [-batch N] [-bin DIR] [-state DIR]
 //
-// It needs root, dnsmasq, nginx, HAProxy and the programs that `make bench-sandbox` builds.
+// It needs root, dnsmasq, nginx, HAProxy and the programs that `make bench ONLY=sandbox` builds.
 // With BENCH_OUT=DIR it also writes sandbox.json there.
 //
 // exit: 0 measured, even if a goal is not met; 1 mknet could not be measured

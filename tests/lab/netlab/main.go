@@ -171,23 +171,10 @@ func setUpHost() error {
 	if err := unix.Mount("", namespaceDir, "", unix.MS_SHARED|unix.MS_REC, ""); err != nil {
 		return fmt.Errorf("share %s: %w", namespaceDir, err)
 	}
-	return errors.Join(resetSysctls(), End{Link: "lo"}.raise(), openLoop(), hideKVM())
-}
-
-// KeepKVM lets the private host use KVM. Set it before Private.
-var KeepKVM bool
-
-// hideKVM makes QEMU emulate on each machine, so that results do not depend on the machine's hypervisor.
-func hideKVM() error {
-	const device = "/dev/kvm"
-	if KeepKVM || unix.Access(device, unix.F_OK) != nil {
-		return nil
+	if !HasKVM() {
+		if err := HideKVM(); err != nil {
+			return err
+		}
 	}
-	if err := unix.Mount(device, device, "", unix.MS_BIND, ""); err != nil {
-		return fmt.Errorf("mount %s: %w", device, err)
-	}
-	if err := unix.Mount("", device, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_NODEV, ""); err != nil {
-		return fmt.Errorf("hide %s: %w", device, err)
-	}
-	return nil
+	return errors.Join(resetSysctls(), End{Link: "lo"}.raise(), openLoop())
 }

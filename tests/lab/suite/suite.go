@@ -2,9 +2,8 @@
 // A test without a marker belongs to `make test`, and so to a plain `go test`.
 //
 //	func TestX(t *testing.T) {
-//		suite.Attack(t) // make attack runs it too
-//		suite.Slow(t)   // make test-slow runs it, instead of make test
-//		suite.Root(t)   // an ordinary user skips it, and so does go test -short
+//		suite.Slow(t) // make integration runs it, instead of make test
+//		suite.Root(t) // an ordinary user skips it, and so does go test -short
 //
 // The markers skip the test at run time, so call them first, and in this order. If you name a test with -run, it runs
 // whatever its target is.
@@ -46,20 +45,20 @@ func Selected() string {
 	return cmp.Or(os.Getenv(Variable), chosen)
 }
 
-// homes are the targets of this package's tests without a marker.
-var homes = []string{usual}
+// home is the target of this package's tests without a marker.
+var home = usual
 
 // admitted has the names of the top-level tests that a marker has given to the selected target.
 var admitted sync.Map
 
-// admit reports whether the test runs, now that it is known to belong to the targets.
-func admit(t testing.TB, targets ...string) bool {
+// admit reports whether the test runs, now that it is known to belong to the target.
+func admit(t testing.TB, target string) bool {
 	name, _, _ := strings.Cut(t.Name(), "/")
 	if _, runs := admitted.Load(name); runs {
 		return true
 	}
-	isWanted := func(selected string) bool { return selected == every || slices.Contains(targets, selected) }
-	if !slices.ContainsFunc(strings.Split(Selected(), ","), isWanted) {
+	selected := strings.Split(Selected(), ",")
+	if !slices.Contains(selected, every) && !slices.Contains(selected, target) {
 		return false
 	}
 	if name == t.Name() {
@@ -72,62 +71,39 @@ func admit(t testing.TB, targets ...string) bool {
 // RunsElsewhere ends the message of a test that is skipped because it belongs to another target.
 const RunsElsewhere = "runs this test, and so does go test -run"
 
-// only skips the test unless one of its targets is selected.
-func only(t testing.TB, targets ...string) {
+// only skips the test unless its target is selected.
+func only(t testing.TB, target string) {
 	t.Helper()
-	if !admit(t, targets...) {
-		t.Skipf("make %s %s", targets[0], RunsElsewhere)
+	if !admit(t, target) {
+		t.Skipf("make %s %s", target, RunsElsewhere)
 	}
 }
 
 // long is like only, for a test that -short skips.
-func long(t testing.TB, targets ...string) {
+func long(t testing.TB, target string) {
 	t.Helper()
 	if testing.Testing() && testing.Short() {
 		t.Skip("this test is not short")
 	}
-	only(t, targets...)
+	only(t, target)
 }
 
 // mustBeFirst fails if another marker has chosen the test's target already.
 func mustBeFirst(t testing.TB) {
 	t.Helper()
-	if _, late := admitted.Load(t.Name()); late && Selected() != "attack" {
+	if _, late := admitted.Load(t.Name()); late {
 		t.Fatal("this marker comes too late to have an effect: see the order in package suite")
 	}
 }
 
-// Node moves a test to `make test-node`. Use it if the test needs seconds of CPU time, or a program that `make test`
+// Slow moves a test to `make integration`. Use it if the test needs seconds of CPU time, or a program that `make test`
 // does not install.
-func Node(t testing.TB) {
-	t.Helper()
-	mustBeFirst(t)
-	long(t, "test-node")
-}
-
-// Slow moves a test to `make test-slow`. Use it if the test takes more than about ten seconds.
 func Slow(t testing.TB) {
 	t.Helper()
-	mustBeFirst(t)
-	long(t, "test-slow")
+	Target(t, "integration")
 }
 
-// Sweep moves a test to `make sweep`. Use it if the test restarts mknetd for each of many cases, and so needs
-// minutes of CPU time.
-func Sweep(t testing.TB) {
-	t.Helper()
-	mustBeFirst(t)
-	long(t, "sweep")
-}
-
-// Page moves a test to `make test-pages`. Use it if the test needs root and reads a page of the manual, because the
-// release gate repeats only that target for a changed page.
-func Page(t testing.TB) {
-	t.Helper()
-	Target(t, "test-pages")
-}
-
-// Target moves a test to a make target that has no marker of its own.
+// Target moves a test to another target, such as a part of `make soak`.
 func Target(t testing.TB, target string) {
 	t.Helper()
 	mustBeFirst(t)
@@ -141,23 +117,14 @@ func Quick(t testing.TB) {
 	only(t, usual)
 }
 
-// Attack adds a test to `make attack`.
-func Attack(t testing.TB) {
-	t.Helper()
-	mustBeFirst(t)
-	if Selected() == "attack" {
-		admit(t, "attack")
-	}
-}
-
-// Package moves the tests that need Root from `make test` to other targets. Call it in TestMain.
-func Package(targets ...string) { homes = targets }
+// Package moves the tests that need Root from `make test` to another target. Call it in TestMain.
+func Package(target string) { home = target }
 
 // Root ends the test with Missing unless CheckPrivileges passes. The constructors of netlab and node
 // call it. These tests are the costly ones, so Root also skips those of other targets.
 func Root(t testing.TB) {
 	t.Helper()
-	long(t, homes...)
+	long(t, home)
 	if err := CheckPrivileges(); err != nil {
 		Missing(t, err, "these tests need root on Linux 6.1 or newer; a container needs --privileged")
 	}

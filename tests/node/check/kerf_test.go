@@ -33,7 +33,6 @@ func passesOnKerf(t *testing.T, r *run, web *kerf.Instance) {
 }
 
 func TestKerf(t *testing.T) {
-	suite.Page(t)
 	n := node.New(t)
 	h := kerf.New(t, n, model.MK5)
 	netlab.Must(t, syscall.Mount(kerf.Dir, "/boot", "", syscall.MS_BIND, ""))
@@ -56,7 +55,7 @@ func TestKerf(t *testing.T) {
 }
 
 func TestOlderReleasesOfKerf(t *testing.T) {
-	suite.Sweep(t)
+	suite.Target(t, "sweep")
 	n := node.NewDual(t)
 	for _, version := range []model.Version{model.MK2, model.MK3, model.MK4} {
 		t.Run(version.Name, func(t *testing.T) {

@@ -69,7 +69,7 @@ func TestEachStepHasABugThatFitsTheSource(t *testing.T) {
 }
 
 func TestEachStepFindsItsBug(t *testing.T) {
-	suite.Target(t, "check-bugs")
+	suite.Target(t, "faults")
 	suite.Root(t)
 	programs := buildPlanted(t)
 	start := func(t *testing.T, b bug) *run {

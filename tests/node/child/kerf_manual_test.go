@@ -26,7 +26,7 @@ END
 chmod +x $root/usr/sbin/nginx`
 
 func TestKerfExamplesServeAPage(t *testing.T) {
-	suite.Page(t)
+	suite.Slow(t)
 	h := newKerfHost(t, node.New(t), model.MK5)
 	h.node.StartNames(t)
 	h.shell(t, manualFiles)

@@ -10,7 +10,6 @@ import (
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/process"
-	"mknet/tests/lab/suite"
 )
 
 // supervisor returns the PID of the process that holds the child's namespace.
@@ -59,7 +58,6 @@ func testSignalsLeaveNothing(t *testing.T, n *node.Node) {
 }
 
 func TestStubbornLauncherIsKilled(t *testing.T) {
-	suite.Slow(t)
 	n := node.New(t)
 	v := newVM(t, n, "web")
 	const launcher = `trap "" TERM; sleep 600 & echo $! >"$VM/helper.pid"; wait`

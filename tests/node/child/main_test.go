@@ -26,7 +26,7 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "--config-file" {
 		playFirecracker(os.Args[2])
 	}
-	suite.Package("test-node")
+	suite.Package("integration")
 	netlab.Main(m)
 }
 

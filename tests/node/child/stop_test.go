@@ -34,7 +34,7 @@ const (
 
 // TestAllStops crosses each blocked stream and each paused or dead process with each way to stop a job.
 func TestAllStops(t *testing.T) {
-	suite.Sweep(t)
+	suite.Target(t, "sweep")
 	wanted, err := regexp.Compile(*stopMatch)
 	netlab.Must(t, err)
 	playStops(t, slices.DeleteFunc(allStopCases(), func(c stopCase) bool { return !wanted.MatchString(c.String()) }))

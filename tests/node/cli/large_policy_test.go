@@ -8,13 +8,11 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
-	"mknet/tests/lab/suite"
 )
 
 // 13 kB of aliases stand for 243,000 peers. mknetd enforces them within 512 MiB, refuses a set
 // beyond its limit, and still has the last good one after a restart.
 func TestLargePolicyInLittleMemory(t *testing.T) {
-	suite.Slow(t)
 	n := node.Prepare(t, podPool)
 	limited := n.Dir + "/limited"
 	if err := os.WriteFile(limited, fmt.Appendf(nil, "#!/bin/sh\nulimit -d %d\nexec %s \"$@\"\n", 512<<10, n.Daemon), 0o700); err != nil {

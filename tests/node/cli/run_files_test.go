@@ -12,12 +12,10 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"mknet/tests/lab/netlab"
-	"mknet/tests/lab/suite"
 )
 
 // TestRunOnADesktop shares one node between the cases about the user's files and daemons.
 func TestRunOnADesktop(t *testing.T) {
-	suite.Attack(t)
 	d := newDesk(t)
 	t.Run("lists stay", d.testListsStay)
 	t.Run("runtime directory", d.testRuntimeDirectory)
@@ -52,7 +50,6 @@ func TestRunOnADesktop(t *testing.T) {
 
 // TestRunOnADesktopWithTools has more groups, in a host and a time limit of their own.
 func TestRunOnADesktopWithTools(t *testing.T) {
-	suite.Attack(t)
 	d := newDesk(t)
 	t.Run("strict private saves", d.testSavedChangesArePrivate)
 	t.Run("strict saved tmp", d.testSavedTmp)

@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"mknet/tests/lab/netlab"
-	"mknet/tests/lab/suite"
 )
 
 // changePrograms prints each change that succeeds.
@@ -20,7 +19,6 @@ try ln -sfn elsewhere current
 touch tools/v1/bin/vhost-device-vsock tools/v1/bin/own && echo done`
 
 func TestStrictJobCannotChangeMknet(t *testing.T) {
-	suite.Attack(t)
 	d := newDesk(t)
 	d.unpack(t, "project/tools/v1/bin")
 	d.unpack(t, "flat")

@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/tests/lab/netlab"
-	"mknet/tests/lab/suite"
 )
 
 // olderSudo has no -N, like sudo-rs and sudo before 1.9.12.
@@ -19,7 +18,6 @@ exec /usr/bin/sudo "$@"
 `
 
 func TestUserWithAPassword(t *testing.T) {
-	suite.Attack(t)
 	d := newDesk(t)
 	d.sudoers(t, "use_pty", "")
 	netlab.Shell(t, "echo dev:sesame | chpasswd -c SHA256")

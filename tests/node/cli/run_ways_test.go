@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/tests/lab/netlab"
-	"mknet/tests/lab/suite"
 )
 
 // serveUnix answers with its path, to all users. It replaces an earlier socket, as a restart does.
@@ -60,7 +59,6 @@ func tidyRun(t *testing.T) {
 }
 
 func TestRunHidesServices(t *testing.T) {
-	suite.Attack(t)
 	r := newRunner(t)
 	tidyRun(t)
 	services := []string{
@@ -134,7 +132,6 @@ func TestRunKeepsItsDNSFiles(t *testing.T) {
 }
 
 func TestRunInheritsNoWayOut(t *testing.T) {
-	suite.Attack(t)
 	r := newRunner(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	netlab.Must(t, err)

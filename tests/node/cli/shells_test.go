@@ -11,7 +11,6 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
-	"mknet/tests/lab/suite"
 )
 
 var shells = map[string]struct{ noProfile, loadCompletion string }{
@@ -37,7 +36,6 @@ func shellCommand(t *testing.T, n *node.Node, shell string, args ...string) *exe
 }
 
 func TestNamesStayTextInShells(t *testing.T) {
-	suite.Slow(t)
 	n := node.New(t, node.PodPool, "auditInterval: 0s")
 	add := func(name string) {
 		ns := netlab.New(t)

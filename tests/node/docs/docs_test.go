@@ -20,7 +20,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	suite.Package("test-pages")
+	suite.Package("integration")
 	netlab.Main(m)
 }
 

@@ -23,7 +23,6 @@ import (
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/sites"
-	"mknet/tests/lab/suite"
 )
 
 // Each loss may double the time until TCP tries again.
@@ -178,7 +177,6 @@ func moveSite(t *testing.T, internet *netlab.Namespace, w *weather) *netlab.Name
 // The weather is bad on both sides of the guards. A seed repeats a client's choices, but not the
 // kernel's timing, so a failure prints each segment.
 func TestHonestClients(t *testing.T) {
-	suite.Attack(t)
 	first, count := firstSeed(t), setting(t, "MKNET_CLIENTS", 60, 600)
 	cdn, w := sites.New(t), &weather{clients: map[uint16]*client{}}
 	t.Cleanup(w.late.Wait)

@@ -5,7 +5,7 @@
 // not its packets. TestHonestClients shows that the guards cost no honest connection.
 //
 // MKNET_SEED is the first seed, and MKNET_STORIES their number. Without them `make test` always plays
-// the same stories, and `make attack` many new ones. MKNET_HOARDERS is the number of further stories
+// the same stories, and `make floods` many new ones. MKNET_HOARDERS is the number of further stories
 // with older SYN cookies (hoard_test.go). They depend on the server's secret too, so a seed may need several runs.
 package hostile
 
@@ -25,7 +25,7 @@ import (
 	"mknet/tests/lab/suite"
 )
 
-// setting returns a variable's number, or the default of `make test` or `make attack`.
+// setting returns a variable's number, or the default of `make test` or `make floods`.
 func setting(t *testing.T, name string, short, long uint64) uint64 {
 	if text := os.Getenv(name); text != "" {
 		n, err := strconv.ParseUint(text, 10, 63)
@@ -34,7 +34,7 @@ func setting(t *testing.T, name string, short, long uint64) uint64 {
 		}
 		return n
 	}
-	if os.Getenv("MKNET_ATTACK") != "" {
+	if os.Getenv("MKNET_FLOODS") != "" {
 		return long
 	}
 	return short
@@ -47,7 +47,6 @@ func firstSeed(t *testing.T) uint64 { return setting(t, "MKNET_SEED", 0, rand.Ui
 const storiesOfGuest = 500
 
 func TestHostileGuest(t *testing.T) {
-	suite.Attack(t)
 	suite.Quick(t)
 	first := firstSeed(t)
 	count := setting(t, "MKNET_STORIES", 250, 10_000)

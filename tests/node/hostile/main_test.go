@@ -18,7 +18,7 @@ func TestMain(m *testing.M) {
 	if flag.Parse(); *inDemo {
 		os.Exit(m.Run())
 	}
-	suite.Package("test-node")
+	suite.Package("integration")
 	netlab.Main(m)
 }
 

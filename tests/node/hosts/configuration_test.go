@@ -94,7 +94,7 @@ func keyChanges(t *testing.T, dir string) []keyChange {
 // After each change, a running pod, guest and child still work and are still closed. Or mknetd
 // refuses the change, and names them.
 func TestEveryKeyChangesUnderRunningEndpoints(t *testing.T) {
-	suite.Sweep(t)
+	suite.Target(t, "sweep")
 	n := node.NewDual(t)
 	socket := n.Socket
 	base := node.Keys{"socket": socket, "stateDir": n.Dir + "/state", "policyDir": n.Dir + "/policy.d", "childPool6": "fd00:30::/64"}

@@ -8,12 +8,10 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
-	"mknet/tests/lab/suite"
 )
 
 // dockerd cannot repeat a call that it has sent, so each caller that has connected needs its reply.
 func TestDriverAnswersAllWhoConnectDuringStop(t *testing.T) {
-	suite.Slow(t)
 	n := node.New(t)
 	node.CallDriver(t, "DeleteEndpoint", "", "run the command again")
 

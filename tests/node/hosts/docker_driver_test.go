@@ -15,7 +15,6 @@ import (
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/sites"
-	"mknet/tests/lab/suite"
 )
 
 // These tests make the calls of dockerd. tests/real/callers/engines has the real one.
@@ -30,7 +29,6 @@ func withOptions(options string) string {
 }
 
 func TestDockerDriverRefuses(t *testing.T) {
-	suite.Slow(t)
 	n := node.New(t)
 	var long strings.Builder
 	for i := range 20000 {
@@ -76,7 +74,6 @@ func TestDockerDriverRefuses(t *testing.T) {
 }
 
 func TestDaemonStartsWithoutTheDriver(t *testing.T) {
-	suite.Slow(t)
 	n := node.Prepare(t)
 	netlab.Must(t, os.MkdirAll(node.DriverSocket, 0o700))
 	n.Start(t)
@@ -90,7 +87,6 @@ func TestDaemonStartsWithoutTheDriver(t *testing.T) {
 }
 
 func TestDockerRelayAndSweep(t *testing.T) {
-	suite.Slow(t)
 	n := node.New(t)
 	netlab.ServeDNS(t, n.Internet, node.DNSServer, netlab.DNSZone(60, func(string) []string { return []string{"203.0.113.7"} }))
 	sites.UseDNS(t)

@@ -12,7 +12,6 @@ import (
 	"mknet/spec/delqueue"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
-	"mknet/tests/lab/suite"
 )
 
 const (
@@ -58,7 +57,6 @@ func TestEmptyDaemonRests(t *testing.T) {
 }
 
 func TestRestingDaemonNoticesEachChange(t *testing.T) {
-	suite.Slow(t)
 	n := node.Prepare(t, "auditInterval: 1h")
 	netlab.Must(t, netlab.EmptyDirectory("/etc/containers", 0o755))
 	n.Start(t)

@@ -28,7 +28,6 @@ func watchIP6Tables(t *testing.T) (calls func() string) {
 }
 
 func TestIPv6ComesAndGoes(t *testing.T) {
-	suite.Slow(t)
 	suite.Root(t)
 	calls := watchIP6Tables(t)
 	n := node.Prepare(t, node.PodPool)

@@ -92,7 +92,6 @@ func TestPodsHideNoMachine(t *testing.T) {
 }
 
 func TestHostWithOneFamily(t *testing.T) {
-	suite.Slow(t)
 	n := node.NewDual(t)
 	pod := netlab.New(t)
 	ep := n.AddPod(t, "web", pod)
@@ -141,7 +140,7 @@ func TestPublishedPortAtLinkLocalAddress(t *testing.T) {
 }
 
 func TestPrefixRecipes(t *testing.T) {
-	suite.Page(t)
+	suite.Slow(t)
 	page := docs.Excerpt(t, "../../../docs/reference/host.md", "## IPv6 without NAT")
 	n := node.Prepare(t, docs.Blocks(t, page, "", "yaml"))
 	t.Setenv("UPLINK", netlab.UplinkName)

@@ -45,7 +45,7 @@ func joinByTUN(t *testing.T) *netlab.Namespace {
 func wayOutSite(f netlab.Family) string { return f.Pick("203.0.113.7", netlab.SiteAddr6) }
 
 func TestWayOutRecipes(t *testing.T) {
-	suite.Page(t)
+	suite.Slow(t)
 	const startVPN = `ip link set vpn0 up mtu 1280
 		ip address replace 100.100.1.2 dev vpn0
 		ip address replace fd00:100::2 dev vpn0 nodad

@@ -14,13 +14,11 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
-	"mknet/tests/lab/suite"
 )
 
 // A DNAT rule leads a client to an unused address, and is then deleted. Only the flow's conntrack
 // entry could take the client to that address's next owner.
 func TestNoOldFlowReachesANewOwner(t *testing.T) {
-	suite.Slow(t)
 	n := node.NewDual(t, "log: {level: debug}")
 	first := n.BootWorkload(t, "veth", "first", nil)
 	next := map[netlab.Family]string{}

@@ -39,7 +39,8 @@ func TestQEMU(t *testing.T) {
 	pod, w := n.BootWorkload(t, "veth", "pod", open), n.AddWorkload(t, "tap", "w-qemu", open)
 	netlab.ServeTCP(t, pod.Namespace, ":80")
 	netlab.ServeTCP(t, nil, ":80")
-	vm, err := process.StartShell(dir+"/qemu.log", in(w.Sandbox, "qemu-system-x86_64", "-m", "160", "-nodefaults", "-display", "none", "-no-reboot",
+	vm, err := process.StartShell(dir+"/qemu.log", in(w.Sandbox, "qemu-system-x86_64",
+		"-accel", "kvm", "-accel", "tcg", "-m", "160", "-nodefaults", "-display", "none", "-no-reboot",
 		"-serial", "file:"+dir+"/console.log", "-serial", "stdio", "-kernel", images+"/vmlinuz", "-initrd", images+"/guest.cpio", "-append", "console=ttyS0 quiet panic=-1 no_timer_check",
 		"-netdev", "tap,id=net,ifname=tap0,script=no,downscript=no", "-device", "virtio-net-pci,netdev=net,romfile=,mac="+w.Endpoint.Guest.MAC.String()))
 	netlab.Must(t, err)

@@ -30,7 +30,6 @@ const (
 // mknetd restarts several times while runtimes call every verb and start shims. The calls
 // wait for it, and no packet is lost.
 func TestRestartsUnderLoad(t *testing.T) {
-	suite.Slow(t)
 	n := node.New(t, "quarantine: 0s")
 	child, joined := n.Boot(t, n.Add(t, "c1", netlab.New(t), "eth0"), "g1"), n.Add(t, "c2", netlab.New(t), "eth0")
 	pings := netlab.StartPings(t, child.Namespace)

@@ -13,12 +13,10 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
-	"mknet/tests/lab/suite"
 )
 
 // A guest from a snapshot solicits no router. Its VMM starts long after the ADD.
 func TestRestoredGuestGetsItsRouter(t *testing.T) {
-	suite.Slow(t)
 	n := node.NewDual(t)
 	guests := []*node.Workload{n.AddWorkload(t, "tap", "tap", nil), n.AddWorkload(t, "clone", "clone", nil)}
 	time.Sleep(18 * time.Second) // the advertisements of the ADD end after 15 s, and must not help

@@ -8,14 +8,12 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
-	"mknet/tests/lab/suite"
 )
 
 // Two builds with different layouts of the policy maps replace each other. No allowed packet
 // is lost, and no forbidden one passes at any moment. Both builds are from this commit:
 // TestSharedMaps and `make compat` compare with the releases.
 func TestBuildsReplaceEachOther(t *testing.T) {
-	suite.Slow(t)
 	n := node.NewDual(t, "auditInterval: 0s")
 	client, server := netlab.New(t), netlab.New(t)
 	a, b := n.AddPod(t, "client", client), n.AddPod(t, "server", server)
@@ -49,7 +47,6 @@ func TestBuildsReplaceEachOther(t *testing.T) {
 
 // A child and a pod that policy has closed stay closed, whatever happens to their records.
 func TestUnknownRecordsStayClosed(t *testing.T) {
-	suite.Slow(t)
 	n := node.New(t, node.PodPools, "auditInterval: 0s")
 	pod := netlab.New(t)
 	eps := []endpoint.Endpoint{n.Add(t, "closed-child", netlab.New(t), "eth0"), n.AddPod(t, "closed-pod", pod)}

@@ -29,7 +29,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	suite.Package("test-node")
+	suite.Package("integration")
 	netlab.Main(m)
 }
 

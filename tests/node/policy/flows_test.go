@@ -153,7 +153,6 @@ func TestFlowsOfEveryMode(t *testing.T) {
 }
 
 func TestFlowsUnderStress(t *testing.T) {
-	suite.Slow(t)
 	suite.Root(t)
 	disk := t.TempDir()
 	netlab.Must(t, unix.Mount("tmpfs", disk, "tmpfs", 0, "size=8k"))

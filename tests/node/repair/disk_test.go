@@ -13,7 +13,6 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
-	"mknet/tests/lab/suite"
 )
 
 // disk is a small file system for a test.
@@ -99,7 +98,6 @@ func nothingOf(t *testing.T, n *node.Node, pod *netlab.Namespace, rules string) 
 
 // Full, read-only or damaged disks do not harm the endpoints.
 func TestDiskFaults(t *testing.T) {
-	suite.Slow(t)
 	n := node.New(t)
 	n.InstallNetwork(t, nil)
 	n.Run(t, "full cache", func(t *testing.T) { fullCache(t, n) })

@@ -6,12 +6,10 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
-	"mknet/tests/lab/suite"
 )
 
 // Without audits mknetd repairs nothing, so each damage lasts until doctor has seen it.
 func TestDoctorNamesEachOutage(t *testing.T) {
-	suite.Slow(t)
 	n := node.NewDual(t, "auditInterval: 0s")
 	const inside, router = "ip netns exec SANDBOX ", "ip netns exec ROUTER "
 	for _, c := range []struct{ kind, damage, undo, cause string }{

@@ -16,6 +16,6 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, "become the supervised mknetd:", becomeSupervised())
 		os.Exit(1)
 	}
-	suite.Package("test-node")
+	suite.Package("integration")
 	netlab.Main(m)
 }

@@ -19,7 +19,6 @@ import (
 // Each rtnetlink request of ADD, CHECK and DEL fails once with EBUSY, for a child and for a
 // pod.
 func TestBusyNetlink(t *testing.T) {
-	suite.Slow(t)
 	n := node.Prepare(t, "pools: [{name: pods, prefix: 10.91.0.0/24}]", "auditInterval: 10h")
 	s := supervise(t, n)
 	for _, mode := range []endpoint.Mode{endpoint.Multikernel, endpoint.Veth} {
@@ -99,7 +98,7 @@ func busyNetlink(t *testing.T, n *node.Node, s *supervisor, mode endpoint.Mode) 
 
 // Each request of a start fails once with EBUSY.
 func TestBusyNetlinkAtStart(t *testing.T) {
-	suite.Sweep(t)
+	suite.Target(t, "sweep")
 	n := node.New(t, "auditInterval: 10h")
 	ep := n.Add(t, "c1", netlab.New(t), "eth0")
 	n.Stop(t)

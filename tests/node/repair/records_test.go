@@ -7,12 +7,10 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
-	"mknet/tests/lab/suite"
 )
 
 // Guests with their own policy are neither opened nor destroyed while their records are unusable.
 func TestUnusableRecordsOfGuests(t *testing.T) {
-	suite.Slow(t)
 	n := node.New(t, node.PodPool)
 	var all []*node.Workload
 	flows := netlab.NewFlows(t)

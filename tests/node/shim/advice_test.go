@@ -149,7 +149,7 @@ func (r *runtime) nextShim(t *testing.T) *shim {
 }
 
 func TestExitCodesAndTheirAdvice(t *testing.T) {
-	suite.Page(t)
+	suite.Slow(t)
 	table := readTable(t)
 	help := netlab.Run(t, netlab.Program(t, "mk-shim"), "run", "--help")
 	for _, number := range regexp.MustCompile(`(?m)(?:^|  ) *(\d+) [a-z]`).FindAllStringSubmatch(help, -1) {
@@ -177,7 +177,6 @@ func TestExitCodesAndTheirAdvice(t *testing.T) {
 
 // This case is not among the faults, because the shim waits 15 s for mknetd.
 func TestAdviceIfMknetdDoesNotAnswer(t *testing.T) {
-	suite.Page(t)
 	n := node.New(t)
 	r := &runtime{guest: newGuest(t, n, "c1")}
 	r.boot(t)

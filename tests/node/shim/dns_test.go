@@ -8,11 +8,9 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
-	"mknet/tests/lab/suite"
 )
 
 func TestChildFollowsTheHostsDNS(t *testing.T) {
-	suite.Slow(t)
 	n := node.New(t)
 	setServer := func(address string) {
 		netlab.Must(t, os.WriteFile("/etc/resolv.conf", []byte("nameserver "+address+"\n"), 0o644))

@@ -68,12 +68,12 @@ func TestExamplesStartAgainAfterSomeSteps(t *testing.T) {
 }
 
 func TestShellExampleStartsAgainAfterEachStep(t *testing.T) {
-	suite.Sweep(t)
+	suite.Target(t, "sweep")
 	interruptSteps(t, shellExample, 1)
 }
 
 func TestGoExampleStartsAgainAfterEachStep(t *testing.T) {
-	suite.Sweep(t)
+	suite.Target(t, "sweep")
 	interruptSteps(t, buildGoWithHook(t), 1)
 }
 

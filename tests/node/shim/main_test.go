@@ -10,6 +10,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	suite.Package("test-node")
+	suite.Package("integration")
 	netlab.Main(m)
 }

@@ -1,10 +1,12 @@
 #!/usr/bin/env bash
-# The steps of `make readme`, `docker`, `walk` and `callers`.
+# The steps of `make runtimes`, `docker`, `walk` and `callers`.
 #
-# usage: make.sh TARGET
+# usage: make.sh TARGET|containerd2
 . "$(dirname "$0")/../../lab/rig.sh"
 
 engine_tests() { go_test -tags callers ./tests/real/callers/engines "$@"; }
+
+containerd=(github.com/containerd/containerd/v2/cmd/{containerd,containerd-shim-runc-v2,ctr})
 
 # Neither Debian 12 nor conda-forge has containerd 2. With GOGC, the compiler trades memory for time.
 build_containerd() {
@@ -22,12 +24,12 @@ install_devcontainer() {
 
 case $1 in
 containerd2)
-	build_containerd github.com/containerd/containerd/v2/cmd/{containerd,containerd-shim-runc-v2,ctr}
+	build_containerd "${containerd[@]}"
 	;;
-readme)
+runtimes)
 	scripts/setup.sh <(printf '%s\n' 'containerd containerd' 'runc runc' containernetworking-plugins)
 	go_test -tags callers -run TestReadme ./tests/real/callers
-	;;
+	;&
 docker)
 	engine_tests -run TestShort
 	;;
@@ -39,15 +41,15 @@ callers)
 	limit=20m
 	scripts/setup.sh tests/real/callers/packages.txt
 	install_devcontainer
-	build_containerd github.com/containerd/nerdctl/v2/cmd/nerdctl
+	build_containerd "${containerd[@]}" github.com/containerd/nerdctl/v2/cmd/nerdctl
 	go build -C tests/real/callers/programs -o "$PWD/bin/callers/" . tool
 	dir=$(scripts/conda.sh kubernetes-server=1.34)
 	ln -sf "$dir/kube-proxy" bin/callers/
 	dir=$(scripts/conda.sh nomad=1.11)
 	ln -sf "$dir/nomad" bin/callers/
 	go run ./tests/real/callers
-	go_test -tags callers -v ./tests/real/callers
+	go_test -tags callers -v -skip TestReadme ./tests/real/callers
 	tests/slow/compat/build.sh
-	engine_tests -skip '^TestWalkWith'
+	engine_tests -skip '^Test(Short|WalkWith)'
 	;;
 esac

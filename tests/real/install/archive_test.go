@@ -37,7 +37,7 @@ func TestArchiveInstallsAsItsReadmeSays(t *testing.T) {
 }
 
 func TestUpgradeReplacesTheManual(t *testing.T) {
-	suite.Page(t)
+	suite.Slow(t)
 	emptyHost(t)
 	const manual = prefix + "/share/doc/mknet/docs/"
 	var former []string

@@ -28,7 +28,7 @@ module_dir() { # DIRECTORY MODULE[@VERSION]
 }
 
 # Debian's containerd is too old to ask for STATUS, and conda-forge has none. It compiles during the downloads.
-make -s -C "$repo" containerd2 &
+"$repo/tests/real/callers/make.sh" containerd2 &
 containerd=$!
 
 servers="kube-apiserver kube-controller-manager kube-scheduler kubelet kube-proxy"

@@ -9,6 +9,7 @@ set -euo pipefail
 trap 'exit 130' INT TERM
 here=$(dirname "$0") image=$1 package=$2
 shift 2
+. "$here/../../../scripts/host.sh"
 [ $# -gt 0 ] || set -- install kernel wrong_kubeconfig containers networkd provision guests names restart crash failing_starts nftables journal ufw \
 	reboot after_reboot wrong_configuration upgrade remove purge
 
@@ -25,7 +26,9 @@ dnsmasq --conf-file=/dev/null --pid-file= --no-resolv --no-hosts --local=/test/ 
 # Software emulation on a busy machine is slow, so the boot gets time and skips needless work.
 options='root=/dev/vda rw console=ttyS0 quiet no_timer_check mitigations=off lsm=landlock systemd.default_timeout_start_sec=900'
 options+=' systemd.condition_needs_update=no systemd.getty_auto=no systemd.mask=e2scrub_reap.service'
-qemu-system-x86_64 -accel tcg -smp 1 -m 2G -nodefaults -display none -serial "file:$image/console" \
+accelerator=tcg
+if has_kvm; then accelerator=kvm; fi
+qemu-system-x86_64 -accel $accelerator -smp 1 -m 2G -nodefaults -display none -serial "file:$image/console" \
 	-kernel "$image/vmlinuz" -initrd "$image/initrd" -append "$options" \
 	-drive "file=$image/disk,format=raw,if=virtio,snapshot=on" -device virtio-rng-pci \
 	-nic tap,ifname=tap0,script=no,downscript=no,model=virtio-net-pci &

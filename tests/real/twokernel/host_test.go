@@ -63,12 +63,14 @@ func privateHost(t *testing.T) *host {
 		"modprobe vhost_vsock\n", "",
 		"mknetd child run web ", "mknetd child run web --boot-timeout 0 --agent hvsock:///run/vsock:1023 ",
 		"mknetd run --child ", "mknetd run --child --kernel " + kernel + " ",
-		"-accel kvm ", "",
 		"-device vhost-vsock-pci,guest-cid={cid}", "-chardev socket,id=vsock,path=/run/vsock.qemu " +
 			"-device vhost-user-vsock-pci,chardev=vsock " +
 			"-M memory-backend=memory -object memory-backend-memfd,id=memory,size=256M,share=on",
 		"/boot/vmlinuz-$(uname -r)", kernel + "/vmlinuz",
 		"mknetd child initrd ", "mknetd child initrd --kernel '" + h.kernel + "' ",
+	}
+	if !netlab.HasKVM() { // QEMU would complain
+		h.changes = append(h.changes, "-accel kvm ", "")
 	}
 	h.prepare()
 	return h
@@ -80,7 +82,8 @@ func virtualHost(t *testing.T) *host {
 	// Machine always has a vsock device. Here nothing uses it.
 	_, err := vsock.Listen(vsock.Config{QEMU: "/run/vsock.qemu", Socket: "/run/vsock", CID: 3})
 	netlab.Must(t, err)
-	machine := Machine{Images: binDir(t) + "/" + *images + "/nested", OwnClock: true, MemoryMiB: 1536}
+	nested := binDir(t) + "/" + *images + "/nested"
+	machine := Machine{Images: nested, OwnClock: true, MemoryMiB: 1536, KVM: netlab.HasKVM()}
 	shell, _, err := machine.Boot("/run/vsock.qemu", t.TempDir()+"/console.log")
 	netlab.Must(t, err)
 	h := &host{t: t, shell: shell, changes: withoutBootTimeout}

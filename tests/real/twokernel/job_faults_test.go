@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 // cases have no counterpart on the host. Their scripts are those of package jobs.
@@ -179,6 +180,19 @@ job --kernel cut -- true 2>&1 | grep -o 'is cut short'`,
 			"1\nis cut short",
 		},
 		{
+			"the printed command does the same",
+			`job --print-command --allow example.org:80 -- sh -c 'curl -sS example.org; echo "it'\''s $(id -u)" > file' > command
+sh command 2> err; cat file`,
+			"the page of the site\nit's 65534",
+		},
+	}.play(t, h)
+}
+
+func TestJobsUnderAnEmulator(t *testing.T) {
+	suite.Root(t)
+	netlab.Must(t, netlab.HideKVM())
+	cases{
+		{
 			"one line says that the child is emulated",
 			`job -- echo result 2> err; grep -vc 'with this virtiofsd' err; grep -c 'is emulated.*/dev/kvm' err
 job --print-command -- true 2>&1 > /dev/null | wc -l`,
@@ -191,13 +205,7 @@ cpu=$(job --print-command -- true | grep -o -e '-cpu [^ ]*' | tr -d "'")
 echo quit | qemu-system-x86_64 -accel tcg $cpu -S -nodefaults -display none -monitor stdio > /dev/null; echo $?`,
 			"x86-64-v3 (supported\n0",
 		},
-		{
-			"the printed command does the same",
-			`job --print-command --allow example.org:80 -- sh -c 'curl -sS example.org; echo "it'\''s $(id -u)" > file' > command
-sh command 2> err; cat file`,
-			"the page of the site\nit's 65534",
-		},
-	}.play(t, h)
+	}.play(t, withJob(t, "run --child"))
 }
 
 // The command of an archive stays on the console.

@@ -42,9 +42,16 @@ else /usr/lib/qemu/virtiofsd --socket-path=$root.sock -o source=$root,sandbox=ch
 until [ -S $root.sock ]; do sleep 0.05; done
 exec "$@" -chardev socket,id=files,path=$root.sock -device vhost-user-fs-pci,chardev=files,tag=host' - "$@"`
 
+func accelerator() string {
+	if netlab.HasKVM() {
+		return "kvm"
+	}
+	return "tcg"
+}
+
 // qemu returns the launcher of an archive, with the tests' vsock device.
 func (h *host) qemu(archive, words string) string {
-	return "qemu-system-x86_64 -accel tcg -nodefaults -display none -serial stdio -no-reboot " +
+	return "qemu-system-x86_64 -accel " + accelerator() + " -nodefaults -display none -serial stdio -no-reboot " +
 		"-chardev socket,id=vsock,path=/run/vsock.qemu -device vhost-user-vsock-pci,chardev=vsock " +
 		"-M memory-backend=memory -object memory-backend-memfd,id=memory,size=512M,share=on " +
 		"-kernel " + h.kernel + "/../vmlinuz -initrd " + archive +

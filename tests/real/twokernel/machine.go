@@ -46,7 +46,7 @@ var boards = map[string]struct{ qemu, machine, cpu, serial, ttys string }{
 type Machine struct {
 	Images string // folder with the files from image.sh
 	// OwnClock makes the clock count instructions. Then a busy host breaks no time limit in the
-	// machine, but the emulation is slower.
+	// machine, but the emulation is slower. With KVM it has no effect.
 	OwnClock  bool
 	MemoryMiB int  // 0 is 640
 	KVM       bool // otherwise QEMU emulates the CPU
@@ -93,7 +93,7 @@ func (m Machine) command(vsock, log string) *exec.Cmd {
 		qemu.Args = append(qemu.Args,
 			"-chardev", "socket,id=vsock,path="+vsock, "-device", "vhost-user-vsock-pci,chardev=vsock")
 	}
-	if m.OwnClock {
+	if m.OwnClock && !m.KVM {
 		qemu.Args = append(qemu.Args, "-icount", "shift=1,sleep=on")
 	}
 	return qemu

@@ -1,22 +1,37 @@
 #!/usr/bin/env bash
-# The steps of `make twokernel`, `jobs`, `child-workdays`, `kernels-child`, `kernels-host`, `strict-short` and `strict`.
+# The steps of `make vm`, and of the parts of `make soak` that boot real kernels.
 #
 # usage: make.sh TARGET
 . "$(dirname "$0")/../../lab/rig.sh"
 here=tests/real/twokernel
-read -ra kernels <<<"${KERNELS:-6.1 6.12 newest}"
-job_tests='^Test(JobsUnder|JobsOnTwoCPUs|FaultsOfAJob|SandboxOfAChild|CommandOnTheConsole|Stops|Files|RootOf|MemoryOfAJob)'
+job_tests='^Test(JobsUnder|JobsOnTwoCPUs|FaultsOfAJob|SandboxOfAChild|CommandOnTheConsole|Stops|MemoryOfAJob|FilesOn|FilesIn)'
+# These run on each kernel: `make vm` has Linux 6.1, and `make kernels-child` the others.
+child_tests='^Test(StartAChild|CheckOfThePreset|FilesOfJob|RootOf)'
+short_strict='sockets|hiding'
 
 # Each test has a virtual machine, which needs a core.
 in_guests() { limit=1h go_test -tags twokernel -parallel "$(nproc)" "./$here" "$@"; }
 
-twokernel() {
+# nested_host makes the files of a host with Linux 6.1, and with QEMU inside.
+nested_host() {
 	scripts/child-tools.sh 6.1
-	tests/slow/compat/build.sh
 	$here/image.sh bin bin/twokernel
 	$here/nested-image.sh bin/twokernel
+}
+
+vm() {
+	nested_host
+	$here/on-kernel.sh 6.1 "$PWD/bin/mknetd" verifier-check
+	children 6.1
+	strict_tests 6.1 -test.run "TestRunOnADesktop/strict.*($short_strict)"
+	in_guests -run '^TestVhostVsock$'
+}
+
+twokernel() {
+	nested_host
+	tests/slow/compat/build.sh
 	$here/dialler-image.sh bin bin/twokernel
-	in_guests -skip "$job_tests"
+	in_guests -skip "$job_tests|$child_tests|^TestVhostVsock$"
 
 	$here/image.sh bin bin/kernels/newest newest
 	$here/nested-image.sh bin/kernels/newest
@@ -27,7 +42,6 @@ twokernel() {
 	$here/guest-image.sh bin/twokernel
 	GUEST=$PWD/bin/twokernel go_test -tags twokernel -run TestQEMU ./tests/node/lifecycle
 	GUEST=$PWD/bin/twokernel go_test -tags twokernel -run TestPages/micro-vms ./tests/node/docs
-	bin/tools/demo kernels
 }
 
 job_table() {
@@ -49,13 +63,11 @@ workdays() {
 	limit=1h go_test -tags twokernel -run TestChildrenLoseNoWork ./tests/node/cli -child-kernel $kernel -patience 30m
 }
 
-children() {
+children() { # KERNEL...
 	scripts/setup.sh $here/job-packages.txt
-	for kernel in "${kernels[@]}"; do
-		[ "$kernel" != minimal ] || continue # it has no virtiofs
+	for kernel; do
 		scripts/child-tools.sh "$kernel"
-		in_guests -run 'TestStartAChild|TestJobsUnderRunChild|TestCheckOfThePreset|TestFilesOfJob|TestRootOf' \
-			-few-jobs -images "kernels/$kernel"
+		in_guests -run "$child_tests|^TestJobsUnderRunChild$" -few-jobs -images "kernels/$kernel"
 	done
 }
 
@@ -67,7 +79,8 @@ near_misses() {
 		-test.run NearMiss -test.timeout 30m
 }
 
-hosts() {
+hosts() { # KERNEL...
+	local kernels=("$@")
 	scripts/child-tools.sh
 	[[ " ${kernels[*]} " != *" 6.1 "* ]] || near_misses
 	[[ " ${kernels[*]} " != *" minimal "* ]] || scripts/setup.sh $here/packages.txt $here/build-packages.txt
@@ -86,22 +99,25 @@ strict_tests() {
 	(cd tests/node/cli && ../../../$here/on-kernel.sh "$1" ../../../bin/tools/cli.test -test.timeout 4h -patience 30m "${@:2}")
 }
 
-strict() {
+strict() { # KERNEL...
 	scripts/setup.sh tests/node/cli/packages.txt $here/tool-packages.txt
 	npm install --silent --global --prefix bin/codex @openai/codex@0.177.4
 	go_test -tags twokernel -run TestRecipeOfTheCodingAgent ./tests/node/cli -codex "$PWD/bin/codex"
-	for kernel in "${kernels[@]}"; do
-		strict_tests "$kernel" -test.run TestRunOnADesktop/strict
+	for kernel; do
+		skip='^$'
+		[ "$kernel" != 6.1 ] || skip="TestRunOnADesktop/strict.*($short_strict)" # `make vm` has these
+		strict_tests "$kernel" -test.run TestRunOnADesktop/strict -test.skip "$skip"
 		strict_tests "$kernel" -test.run TestBuildsInStrictMode/without_caches -all-tools
 	done
 }
 
+# shellcheck disable=SC2086 # KERNELS has several words
 case $1 in
-strict) strict ;;
-strict-short) strict_tests 6.1 -test.run 'TestRunOnADesktop/strict.*(sockets|hiding)' ;;
+vm) vm ;;
 twokernel) twokernel ;;
 jobs) job_table ;;
 child-workdays) workdays ;;
-kernels-child) children ;;
-kernels-host) hosts ;;
+kernels-child) children ${KERNELS:-6.12 newest} ;;
+kernels) hosts ${KERNELS:-6.1 6.12 newest minimal} ;;
+strict) strict ${KERNELS:-6.1 6.12} ;;
 esac

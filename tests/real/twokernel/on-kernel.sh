@@ -5,6 +5,7 @@
 # usage: on-kernel.sh KERNEL COMMAND...    KERNEL is a name in bin/kernels, see scripts/child-tools.sh
 # exit:  that of the command
 set -euo pipefail
+. "$(dirname "$0")/../../../scripts/host.sh"
 images=$(cd "$(dirname "$0")/../../../bin/kernels/$1" && pwd)
 shift
 read -rd "" -a more <<<"${QEMU_FLAGS:-}" || true
@@ -58,7 +59,9 @@ until [ -S "$work/socket" ]; do
 	kill -0 "$server" || { cat "$work/server.log" >&2; exit 1; }
 	sleep 0.05
 done
-qemu-system-x86_64 -accel tcg -cpu "$(cat "$(dirname "$0")/cpu.txt")" -m 3G -nodefaults -display none -serial stdio -no-reboot \
+cpu=(-accel tcg -cpu "$(cat "$(dirname "$0")/cpu.txt")")
+if has_kvm; then cpu=(-accel kvm -cpu host); fi
+qemu-system-x86_64 "${cpu[@]}" -m 3G -nodefaults -display none -serial stdio -no-reboot \
 	-M memory-backend=memory -object memory-backend-memfd,id=memory,size=3G,share=on \
 	-chardev socket,id=files,path="$work/socket" -device vhost-user-fs-pci,chardev=files,tag=host \
 	"${more[@]}" -kernel "$images/vmlinuz" -initrd "$work/initramfs" \

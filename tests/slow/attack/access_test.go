@@ -78,7 +78,7 @@ func mayConnect(from, to party) bool {
 }
 
 func TestAccessIsDocumented(t *testing.T) {
-	suite.Page(t)
+	suite.Slow(t)
 	want := "| from | to | allowed |\n|---|---|---|\n"
 	for _, row := range whoMayConnect {
 		want += "| " + row.manual + " |\n"
@@ -206,7 +206,6 @@ func access(t *testing.T, f netlab.Family) {
 					t.Error(err)
 				}
 			}
-			row(t, "access in "+f.String()+": "+layer.name, "all", fmt.Sprintf("%d ways are open, %d closed", len(open), len(closed)))
 		})
 		if layer.remove != "" {
 			n.Start(t)

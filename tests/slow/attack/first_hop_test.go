@@ -1,7 +1,6 @@
 package attack
 
 import (
-	"fmt"
 	"net"
 	"net/netip"
 	"strings"
@@ -86,5 +85,4 @@ func reachesNoPort(t *testing.T, f netlab.Family, n *node.Node, w *node.Workload
 		t.Errorf("a datagram to %s has arrived", unix.ByteSliceToString(to))
 	}
 	netlab.MustNotConnect(t, w.Namespace, netlab.ServeTCP(t, box, f.Say(extra+":5900")))
-	row(t, f.String()+" ports of its VMM's or shim's namespace", name, fmt.Sprintf("nothing arrives by %d addresses", len(addresses)))
 }

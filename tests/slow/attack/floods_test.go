@@ -269,7 +269,7 @@ func (l *lab) feelFloods(t *testing.T, family netlab.Family, bytes *atomic.Int64
 				if entries := conntrackEntries(t, "count"); entries > conntrackEntries(t, "max")*9/10 {
 					t.Errorf("%d entries of connection tracking", entries)
 				}
-				row(t, family.String()+" "+f.name, from.kind, effect)
+				t.Log(effect)
 			})
 		}
 	}
@@ -399,7 +399,6 @@ func (l *lab) floodFragments(t *testing.T) {
 						ask(t, f, e.Namespace, make([]byte, 60_000))
 					}
 				}
-				row(t, "floods: incomplete datagrams in "+f.String(), from.kind, "neighbours got an answer to every fragmented datagram")
 			})
 		}
 	})

@@ -38,7 +38,6 @@ func TestVerdictOnICMPErrors(t *testing.T) {
 				elsewhere := []netip.Addr{other.in(f), f.Addr(netlab.HostAddr), box.IP(f.Family).Gateway, f.Addr(closedAddr.String())}
 				box.sendErrors(t, f, s, "internet", f.Addr(netlab.InternetAddr), elsewhere)
 				box.sendErrors(t, f, s, "peer", peer.in(f), elsewhere)
-				row(t, "verdict in "+f.String()+": ICMP errors elsewhere, podPath "+path, "pod", "nothing arrives")
 			})
 		})
 	}

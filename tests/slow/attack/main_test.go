@@ -1,6 +1,5 @@
 // Package attack attacks a node from a pod and from a child kernel, and looks at their
-// neighbours. `make attack` runs it together with the tests of other packages that attack
-// one program each.
+// neighbours.
 package attack
 
 import (
@@ -16,27 +15,16 @@ import (
 	"mknet/tests/lab/suite"
 )
 
-// long runs the floods that measure throughput, and prints a line for each attack.
-var long = os.Getenv("MKNET_ATTACK") != ""
+// long runs the floods that measure throughput, for `make floods`.
+var long = os.Getenv("MKNET_FLOODS") != ""
 
 func TestMain(m *testing.M) {
-	suite.Package("test-slow", "attack")
+	suite.Package("integration")
 	if os.Getenv(floodEnv) != "" {
 		fmt.Fprintln(os.Stderr, "flood:", flood())
 		os.Exit(1)
 	}
 	netlab.Main(m)
-}
-
-// row prints the effect of an attack on the others.
-func row(t *testing.T, attack, from, effect string) {
-	if long {
-		held := "held"
-		if t.Failed() {
-			held = "BROKEN"
-		}
-		fmt.Printf("| %-48s | %-5s | %-62s | %-6s |\n", attack, from, effect, held)
-	}
 }
 
 // end is a workload: a pod or a child kernel.

@@ -238,7 +238,6 @@ func forgedPackets(t *testing.T, f netlab.Family) {
 					effect = fmt.Sprintf("arrives at %v", got)
 					t.Error(effect)
 				}
-				row(t, f.String()+" "+name, from.kind, effect)
 			})
 		}
 	}

@@ -116,7 +116,6 @@ func TestFloodOfNeighbours(t *testing.T) {
 		l.fewPlacesStay(t, honest)
 		netlab.MustConnect(t, scanners[0].Namespace, l.server(routedPart, 1))
 		l.reachesAll(t, n, honest)
-		row(t, "floods: scans of the uplink's network in "+f.String(), "each", "at most 768 of 1,024 places; a pod reached 300 of 300 machines")
 	})
 
 	t.Run("no limit without a risk", func(t *testing.T) {

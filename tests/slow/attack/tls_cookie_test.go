@@ -41,7 +41,6 @@ var cookieTricks = map[string]func(g *rawGuest){
 // The server forgets a proven connection without a packet, as after a timeout. It looks the same to
 // mknet if the server's RST is lost, or still on its way.
 func TestVerdictOnOldCookies(t *testing.T) {
-	suite.Attack(t)
 	suite.Quick(t)
 	l := newHelloLab(t)
 	netlab.Run(t, "ethtool", "-K", netlab.UplinkName, "tx", "off") // so that the host cuts large segments
@@ -102,12 +101,10 @@ func TestVerdictOnOldCookies(t *testing.T) {
 			}
 		})
 	}
-	row(t, "server name: behind an old SYN cookie", "pod", "connects only under a tcp rule")
 }
 
 // The cookie of an earlier SYN is any number, and the host's conntrack takes half of them for old ACKs.
 func TestVerdictOnForeignNumbers(t *testing.T) {
-	suite.Attack(t)
 	suite.Quick(t)
 	l := newHelloLab(t)
 	netlab.Run(t, "sysctl", "-w", "net.netfilter.nf_conntrack_tcp_be_liberal=1")

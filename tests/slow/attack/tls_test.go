@@ -153,9 +153,6 @@ func TestVerdictOnServerNames(t *testing.T) {
 						// The firewall resets a clone's unknown connections under every rule.
 						g.expect(protocol == "tcp" && (kind != "clone" || name != "a new NAT entry"))
 					})
-					if protocol == "tls" {
-						row(t, "server name: "+name, kind, "arrives only under a tcp rule")
-					}
 				})
 			}
 		}
@@ -187,7 +184,6 @@ func TestVerdictOnServerNamesInSharedPages(t *testing.T) {
 			}
 		})
 	}
-	row(t, "server name: in a page of sendfile", "pod", "changes only under a tcp rule")
 }
 
 // A flowtable forwards what passes the link, before all hooks of IP. So a refused segment must end there,
@@ -210,5 +206,4 @@ func TestVerdictOnServerNamesIsTheLinks(t *testing.T) {
 			t.Errorf("under a %s rule: %s", protocol, got)
 		}
 	}
-	row(t, "server name: past netfilter, as by a flowtable", "pod", "passes the link only under a tcp rule")
 }

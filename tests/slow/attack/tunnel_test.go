@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"slices"
 	"testing"
 
@@ -91,5 +90,4 @@ func segmentsOnlyThePayload(t *testing.T, from sender, uplink wire) {
 			t.Error(effect)
 		}
 	}
-	row(t, fmt.Sprint("verdict in ", from.family, ": a tunnel's header on the ports"), from.kind, effect)
 }

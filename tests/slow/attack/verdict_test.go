@@ -243,7 +243,6 @@ func TestVerdictIsFinal(t *testing.T) {
 						t.Error(effect)
 					}
 				}
-				row(t, "verdict in "+from.family.String()+": "+trick.name, from.kind, effect)
 			})
 		}
 	}
@@ -366,5 +365,4 @@ func verdictOutlastsSharedPages(t *testing.T, f netlab.Family) {
 	if !strings.HasSuffix(got, fmt.Sprint(" to ", openPort)) {
 		t.Errorf("the packet leaves as %s", got)
 	}
-	row(t, "verdict in "+f.String()+": ports in a page of sendfile", "pod", "addresses and ports stay")
 }

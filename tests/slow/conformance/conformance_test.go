@@ -13,7 +13,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	suite.Package("test-slow")
+	suite.Package("integration")
 	asOther()
 	flag.Parse()
 	_ = flag.Set("test.parallel", "4") // most of the time is spent waiting for the kernel

@@ -24,18 +24,18 @@ import (
 // MKNET_CRASH_WALK=all mknetd dies at every visit of a point, else at one visit of each
 // point.
 func TestKilledDuringADD(t *testing.T) {
-	suite.Target(t, "crash")
+	suite.Target(t, "crash-short")
 	killDuringADD(t, map[string]any{"mode": "veth"}, oneOfEach)
 }
 
 func TestKilledDuringADDOfAClone(t *testing.T) {
-	suite.Target(t, "crash")
+	suite.Target(t, "crash-short")
 	guest := map[string]any{"address": "192.168.241.2/30", "gateway": "192.168.241.1", "mac": "06:00:00:00:00:02", "gatewayMAC": "06:00:00:00:00:01"}
 	killDuringADD(t, map[string]any{"mode": "tap", "guest": guest}, ofGuests)
 }
 
 func TestKilledDuringADDOfADevice(t *testing.T) {
-	suite.Target(t, "crash")
+	suite.Target(t, "crash-short")
 	netlab.Run(t, "ip", "link", "add", "mk-web-0", "type", "veth")
 	t.Cleanup(func() { netlab.Run(t, "ip", "link", "del", "mk-web-0") })
 	killDuringADD(t, map[string]any{"mode": "netdev", "device": "mk-web-0"}, ofGuests)

@@ -22,7 +22,7 @@ import (
 
 const (
 	lanes       = 8
-	churnShort  = 4 * time.Second // of each part, in make test-slow
+	churnShort  = 4 * time.Second // of each part, in make integration
 	warmUp      = time.Second
 	killsEvery  = 150 * time.Millisecond // on average
 	daemonShare = 3                      // kill mknetd less often, because its start takes seconds

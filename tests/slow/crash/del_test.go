@@ -17,7 +17,7 @@ import (
 // mknetd dies during a DEL, and the next one finishes it without a caller. With
 // MKNET_CRASH_WALK=all it dies after each object, else after the first link.
 func TestKilledDuringDEL(t *testing.T) {
-	suite.Target(t, "crash")
+	suite.Target(t, "crash-short")
 	t.Setenv("MKNET_PROGRAMS", crashPrograms(t))
 	n := node.Prepare(t, node.DualPodPool, node.ChildPool6, "auditInterval: 0s")
 	netlab.Veth(t, netlab.End{Link: "mk-web-0"}, netlab.End{NS: netlab.New(t), Link: "ens1"})

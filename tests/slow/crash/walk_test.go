@@ -39,7 +39,7 @@ const defaultHosts = 2
 
 // TestEveryCrashPoint walks the points.
 func TestEveryCrashPoint(t *testing.T) {
-	suite.Target(t, "crash")
+	suite.Target(t, "crash-short")
 	if dir := os.Getenv(workEnv); dir != "" {
 		work(t, dir)
 		return

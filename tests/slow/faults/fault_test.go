@@ -9,7 +9,7 @@ import (
 
 const repository = "../../../"
 
-// The nightly run would find that too, but a day after the change.
+// `make faults` would find that too, but only long after the change.
 func TestEachFaultFitsTheSource(t *testing.T) {
 	for _, f := range all() {
 		text, err := os.ReadFile(repository + f.file)

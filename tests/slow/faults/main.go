@@ -1,5 +1,5 @@
 // Faults plants one fault at a time in a copy of the source, and runs the test that should notice it.
-// `make faults` starts it. Only a test of `make test` or `make test-node` counts.
+// `make faults` starts it. Only a test of `make test` or `make integration` counts.
 //
 //	usage: go run ./tests/slow/faults [-only TEXT]
 //	exit:  0 each fault was caught, 1 one has survived, or could not be planted
@@ -56,7 +56,7 @@ func (f fault) try() (err error) {
 	if out, err := f.runTest(); err != nil {
 		return fmt.Errorf("its test fails without it: %w", err)
 	} else if !strings.Contains(out, "--- PASS: ") {
-		return errors.New("neither make test nor make test-node runs its test")
+		return errors.New("neither make test nor make integration runs its test")
 	}
 	path := filepath.Join(copyDir, f.file)
 	sound, err := os.ReadFile(path)
@@ -101,7 +101,7 @@ func (f fault) runTestOnce() (string, error) {
 	if _, err := run(copyDir, "make", "-s", "build"); err != nil {
 		return "", err
 	}
-	return run(copyDir, "env", "MKNET_SUITE=test,test-node", "MKNET_REQUIRE=all",
+	return run(copyDir, "env", "MKNET_SUITE=test,integration", "MKNET_REQUIRE=all",
 		"go", "test", "-count", "1", "-vet=off", "-ldflags=-s", "-failfast", "-v", "-run", f.test, "./"+f.pkg)
 }
 

@@ -1,5 +1,5 @@
 // Package load plays honest heavy users on a node with the default configuration.
-// `make test-slow` runs short versions, `make load` the full ones.
+// `make integration` runs short versions, `make load` the full ones.
 package load
 
 import (
@@ -25,7 +25,7 @@ func amount(short, long int) int {
 }
 
 func TestMain(m *testing.M) {
-	suite.Package("test-slow")
+	suite.Package("integration")
 	if os.Getenv(holdEnv) != "" {
 		if err := hold(); err != nil {
 			fmt.Fprintln(os.Stderr, err)

@@ -26,7 +26,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	suite.Package("multikernel")
+	suite.Package("integration")
 	netlab.Main(m)
 }
 

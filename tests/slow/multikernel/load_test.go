@@ -1,15 +1,12 @@
 package multikernel
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"hash/maphash"
 	"io"
 	"math/rand/v2"
 	"net"
-	"os"
-	"strconv"
 	"testing"
 	"time"
 
@@ -20,12 +17,9 @@ import (
 	"mknet/tests/lab/node"
 )
 
-// Each child moves MKNET_LOAD_MIB each way over one TCP connection, a quarter during each
-// kind of trouble. `make multikernel` sets it to 16.
+// Each child moves 16 MiB each way over one TCP connection, a quarter during each kind of trouble.
 func TestEightChildrenShareOneRing(t *testing.T) {
-	mib, err := strconv.ParseUint(cmp.Or(os.Getenv("MKNET_LOAD_MIB"), "1"), 10, 16)
-	netlab.Must(t, err)
-	quarterBytes := int64(mib) << 20 / 4
+	const quarterBytes int64 = 4 << 20
 	onVersions(t, node.New(t), func(t *testing.T, l *lab) {
 		const keepalive = "--keepalive=2s"
 		var children []*child

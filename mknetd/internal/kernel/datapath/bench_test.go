@@ -108,7 +108,7 @@ func (l *policyLab) tableCosts() map[string]cost {
 	return medians
 }
 
-// BenchmarkPolicy (`make bench-policy`) measures the cost of policy for packets,
+// BenchmarkPolicy (`make bench ONLY=policy`) measures the cost of policy for packets,
 // changes and memory, with 16, 128 and 1,024 rules. It compares variants within one
 // round, because a busy machine slows all of them down. With BENCH_OUT=DIR it writes
 // rules.json.

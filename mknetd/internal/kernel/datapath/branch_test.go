@@ -387,7 +387,6 @@ func foldSub(a, b uint16) uint16 {
 // A pod opens more connections to another pod than the map can store. Replies of
 // services still return through the host stack.
 func TestFloodKeepsServices(t *testing.T) {
-	suite.Attack(t)
 	b := newBench(t, Config{})
 	service := keyOf(unix.IPPROTO_UDP, b.a.Address, b.b.Address, 1000, 80)
 	b.setPath(t, service, byStack, 0)

@@ -11,7 +11,6 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 	"mknet/tests/lab/netlab"
-	"mknet/tests/lab/suite"
 )
 
 // A flow with only a SYN expires early, but an established one stays.
@@ -85,7 +84,6 @@ func TestTimeouts(t *testing.T) {
 
 // One endpoint opens more flows than its hard limit. Its neighbour still works.
 func TestFloodOfOneEndpoint(t *testing.T) {
-	suite.Attack(t)
 	inEachFamily(t, testFloodOfOneEndpoint)
 }
 

@@ -232,7 +232,6 @@ func TestNeverRedirected(t *testing.T) {
 
 // Packets with another pod's source address are dropped.
 func TestSpoofedSource(t *testing.T) {
-	suite.Attack(t)
 	suite.Quick(t)
 	ways(t, func(t *testing.T, d *Datapath, _ Outcome) {
 		a, b := startPod(t, d, 10, 1500), startPod(t, d, 20, 1500)

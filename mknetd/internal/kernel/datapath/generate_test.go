@@ -13,10 +13,10 @@ import (
 
 // The committed object matches the sources. doc.go names the compiler.
 func TestObjectIsCurrent(t *testing.T) {
-	suite.Node(t)
+	suite.Slow(t)
 	for _, tool := range []string{"clang-14", "llvm-strip-14"} {
 		if _, err := exec.LookPath(tool); err != nil {
-			netlab.Missing(t, err, "run `make test-node`, which gets it")
+			netlab.Missing(t, err, "run `make integration`, which gets it")
 		}
 	}
 	objectIsCurrent(t, "datapath.c", "Program", "program_bpfel.o")

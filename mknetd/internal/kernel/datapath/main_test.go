@@ -15,7 +15,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	suite.Package("test-slow")
+	suite.Package("integration")
 	netlab.Main(m)
 }
 

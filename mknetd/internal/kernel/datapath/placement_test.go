@@ -15,7 +15,6 @@ import (
 // The verdict for a packet between two endpoints is always the same, and agrees with
 // the model: with both redirect helpers, through the host stack, and between children.
 func TestPlacementNeverChangesAVerdict(t *testing.T) {
-	suite.Attack(t)
 	suite.Quick(t)
 	addresses := []string{"10.9.0.10", "10.9.0.20", "10.9.0.30", "10.8.0.40"}
 	labs := map[string]*policyLab{

@@ -10,7 +10,6 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 	"mknet/tests/lab/netlab"
-	"mknet/tests/lab/suite"
 )
 
 const smallTable = 8192
@@ -88,7 +87,6 @@ func TestFinishedExchangesMakeRoom(t *testing.T) {
 
 // An endpoint uses the free table, and gives back its idle connections first.
 func TestFloodGivesWayToANeighbour(t *testing.T) {
-	suite.Attack(t)
 	l := sharesLab(t)
 	l.connect(1, 0)
 	for port := range uint16(smallTable) {

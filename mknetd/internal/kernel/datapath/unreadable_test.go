@@ -14,7 +14,6 @@ import (
 // Frames with a VLAN tag, or other than IPv4, are dropped only if the direction has
 // rules.
 func TestTaggedAndOddFrames(t *testing.T) {
-	suite.Attack(t)
 	suite.Quick(t)
 	l := newPolicyLab(t, Config{}, endpoint.Multikernel, "10.9.0.10", "10.9.0.20")
 	for docs, want := range map[string][2]bool{ // passes: egress, ingress

@@ -114,7 +114,7 @@ func (l *lab) packetTimes(c *workload) report.Sample {
 	return s
 }
 
-// BenchmarkPacket (`make bench-policy`) compares a packet on a node with 1 and with 4,096
+// BenchmarkPacket (`make bench ONLY=policy`) compares a packet on a node with 1 and with 4,096
 // endpoints. With BENCH_OUT=DIR it writes packets.json.
 func BenchmarkPacket(b *testing.B) {
 	var figures report.Figures

@@ -35,7 +35,7 @@ func TestEachAcceptNamesTheTableThatDecides(t *testing.T) {
 
 // An upgrade adds the comments. It reports no fault, and moves no rule past one of the administrator.
 func TestRulesOfAnOlderReleaseGetComments(t *testing.T) {
-	suite.Node(t)
+	suite.Slow(t)
 	allFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		c := l.child(1)

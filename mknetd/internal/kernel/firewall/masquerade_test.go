@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"mknet/tests/lab/netlab"
-	"mknet/tests/lab/suite"
 )
 
 func TestDrawnSpansLeaveOutPublishedPorts(t *testing.T) {
@@ -37,7 +36,6 @@ func TestEvenSpans(t *testing.T) {
 
 // A host with a large range of published ports has few rules, and NAT works.
 func TestManyPublishedPorts(t *testing.T) {
-	suite.Attack(t)
 	bothFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		p := l.pod(2)

@@ -9,7 +9,6 @@ import (
 
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
-	"mknet/tests/lab/suite"
 )
 
 // accepting runs f with only our rules, and again after another program has put an
@@ -57,7 +56,6 @@ func TestPodWithoutTranslation(t *testing.T) {
 // Spoofed packets are dropped in table raw, before conntrack adds them to the victim's
 // flows.
 func TestSpoofedSource(t *testing.T) {
-	suite.Attack(t)
 	allFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		c, victim, p := l.child(1), l.child(2), l.pod(2)
@@ -88,7 +86,6 @@ func TestSpoofedSource(t *testing.T) {
 }
 
 func TestSiblingsStayApart(t *testing.T) {
-	suite.Attack(t)
 	bothFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		a, b := l.child(3), l.child(4)
@@ -107,7 +104,6 @@ func TestSiblingsStayApart(t *testing.T) {
 }
 
 func TestHostAccess(t *testing.T) {
-	suite.Attack(t)
 	allFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		const resolver = "192.0.2.53"
@@ -190,7 +186,6 @@ func TestUnsolicitedAndPublished(t *testing.T) {
 // The metadata service is blocked, even through DNAT. DNS is allowed if it is the
 // resolver.
 func TestMetadata(t *testing.T) {
-	suite.Attack(t)
 	allFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		denied := []*workload{
@@ -301,7 +296,6 @@ func TestPodAccess(t *testing.T) {
 }
 
 func TestConnectionLimit(t *testing.T) {
-	suite.Attack(t)
 	bothFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour, func(c *Config) { c.ConnLimit = 5 })
 		other := l.child(2)

@@ -66,7 +66,7 @@ func TestNumberOfRules(t *testing.T) {
 
 // CHECK finds each missing rule, and Add and EnsureShared repair it.
 func TestRepair(t *testing.T) {
-	suite.Node(t)
+	suite.Slow(t)
 	allFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		ep, other := testEndpoint(endpoint.NewGeneration(), 1), testEndpoint(endpoint.NewGeneration(), 2)
@@ -225,7 +225,6 @@ func TestOrphansAndRestart(t *testing.T) {
 
 // Parallel calls share commits. If iptables refuses one call, only that call fails.
 func TestManyAtOnce(t *testing.T) {
-	suite.Attack(t)
 	bothFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		empty := l.lines()

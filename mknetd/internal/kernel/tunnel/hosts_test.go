@@ -13,7 +13,6 @@ import (
 	"mknet/mknetd/internal/kernel/tunnel"
 	"mknet/mknetd/internal/kernel/tunnel/tunneltest"
 	"mknet/tests/lab/netlab"
-	"mknet/tests/lab/suite"
 )
 
 // userConnects opens a TCP connection without root.
@@ -47,7 +46,6 @@ func TestForeignVXLANOnTheSamePort(t *testing.T) {
 }
 
 func TestForgedPacketBehindAForeignID(t *testing.T) {
-	suite.Attack(t)
 	other := tunneltest.OtherNode(t)
 	join(t, other)
 	other.Run(t, "ip", "address", "add", "192.0.2.77/24", "dev", "eth0")

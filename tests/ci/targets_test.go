@@ -1,0 +1,80 @@
+package ci
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// wordsIn returns the words of each match's first group in a file of the repository.
+func wordsIn(t *testing.T, file, pattern string) []string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(repository, file))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var words []string
+	for _, found := range regexp.MustCompile(pattern).FindAllSubmatch(text, -1) {
+		words = append(words, regexp.MustCompile(`[a-z][a-z0-9-]*`).FindAllString(string(found[1]), -1)...)
+	}
+	return words
+}
+
+func partsOfSoak(t *testing.T) []string { return wordsIn(t, "Makefile", `(?s)\nSOAK := (.*?)\n\n`) }
+
+func wantSame(t *testing.T, what string, got, want []string) {
+	t.Helper()
+	if len(want) == 0 || !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) {
+		t.Errorf("%s has %q, want %q", what, got, want)
+	}
+}
+
+func TestHelpFitsOnOneScreen(t *testing.T) {
+	out, status := run(t, `make --no-print-directory -C "$0" help`)
+	lines := strings.Split(strings.TrimSpace(out), "\n")
+	isWide := func(line string) bool { return len(line) > 80 }
+	if status != 0 || len(lines) > 24 || slices.ContainsFunc(lines, isWide) || !strings.Contains(out, "  test ") {
+		t.Errorf("status %d, want at most 24 lines of 80 columns:\n%s", status, out)
+	}
+}
+
+func TestEachPartOfSoakHasItsSteps(t *testing.T) {
+	wantSame(t, "tests/soak.sh", wordsIn(t, "tests/soak.sh", `(?m)^([a-z][a-z |-]*)\) #`), partsOfSoak(t))
+}
+
+func TestWorkflowRunsEachTarget(t *testing.T) {
+	const workflow = ".github/workflows/ci.yml"
+	eachChange := wordsIn(t, ".ci/run", `make --keep-going (.*)`)
+	wantSame(t, "the workflow for a change", wordsIn(t, workflow, `target: \[(.*)\]`), eachChange)
+
+	gate := wordsIn(t, "scripts/release.sh", `gate=\((.*)\)`)
+	rest := slices.DeleteFunc(gate, func(target string) bool { return slices.Contains(eachChange, target) })
+	wantSame(t, "the weekly workflow", wordsIn(t, workflow, `target:\n([^\]]*)`), append(rest, partsOfSoak(t)...))
+}
+
+func TestEachNamedTargetExists(t *testing.T) {
+	targets := append(wordsIn(t, "Makefile", `(?m)^([a-z][a-z0-9 -]*):`), partsOfSoak(t)...)
+	err := fs.WalkDir(os.DirFS(repository), ".", func(path string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case slices.Contains([]string{".git", "bin", "testdata"}, entry.Name()) && entry.IsDir():
+			return fs.SkipDir
+		case !slices.Contains([]string{".md", ".go", ".sh", ".txt"}, filepath.Ext(path)):
+			return nil
+		}
+		for _, name := range wordsIn(t, path, "`make ([a-z][a-z0-9-]*)[` ]") {
+			if !slices.Contains(targets, name) {
+				t.Errorf("%s names the target %s, which the Makefile lacks", path, name)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
