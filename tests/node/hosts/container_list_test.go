@@ -41,4 +41,8 @@ func TestListHoldsFromTheFirstPacket(t *testing.T) {
 	netlab.MustNotConnect(t, box, site+":80")
 	node.WantRCode(t, conn, "listed.example.org", dns.RCodeSuccess)
 	netlab.MustConnect(t, box, site+":80")
+
+	host := netlab.ServeTCP(t, nil, netlab.HostAddr+":8080")
+	netlab.MustConnect(t, n.Internet, host)
+	netlab.MustNotConnect(t, box, host)
 }
