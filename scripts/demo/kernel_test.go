@@ -28,7 +28,7 @@ func TestKernel(t *testing.T) {
 		})
 	}
 	run("node", (*demo).mainJob)
-	// This takes minutes, and CI's part real has no time for it on the oldest kernel.
+	// This takes minutes, and the oldest kernel has the hostile guest instead.
 	if !minimal() && filepath.Base(*images) != oldestKernel {
 		run("cluster", (*demo).encryptedNodes)
 	}

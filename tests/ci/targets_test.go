@@ -56,7 +56,7 @@ func TestWorkflowRunsEachTarget(t *testing.T) {
 	wantSame(t, "the weekly workflow", wordsIn(t, workflow, `target:\n([^\]]*)`), append(rest, partsOfSoak(t)...))
 }
 
-func TestEachNamedTargetExists(t *testing.T) {
+func TestPagesNameRealTargets(t *testing.T) {
 	targets := append(wordsIn(t, "Makefile", `(?m)^([a-z][a-z0-9 -]*):`), partsOfSoak(t)...)
 	err := fs.WalkDir(os.DirFS(repository), ".", func(path string, entry fs.DirEntry, err error) error {
 		switch {
@@ -67,7 +67,11 @@ func TestEachNamedTargetExists(t *testing.T) {
 		case !slices.Contains([]string{".md", ".go", ".sh", ".txt"}, filepath.Ext(path)):
 			return nil
 		}
-		for _, name := range wordsIn(t, path, "`make ([a-z][a-z0-9-]*)[` ]") {
+		names := wordsIn(t, path, "`make ([a-z][a-z0-9-]*)[` ]")
+		if filepath.Ext(path) == ".md" {
+			names = append(names, wordsIn(t, path, `(?m)^make ([a-z][a-z0-9-]*)(?:$| +[#A-Z])`)...)
+		}
+		for _, name := range names {
 			if !slices.Contains(targets, name) {
 				t.Errorf("%s names the target %s, which the Makefile lacks", path, name)
 			}

@@ -49,7 +49,7 @@ func mentions(t *testing.T, pattern, text string) bool {
 }
 
 // aboutTests are pages whose commands start the test suites, so a test cannot run them.
-var aboutTests = []string{"CONTRIBUTING.md", "tests/real/kubernetes/README.md"}
+var aboutTests = []string{"CONTRIBUTING.md", "tests/README.md", "tests/real/kubernetes/README.md"}
 
 func pageName(path string) string { return strings.TrimPrefix(path, repository+"/") }
 
@@ -166,16 +166,4 @@ func TestExamplesRemoveNoPackage(t *testing.T) {
 		}
 		return nil
 	})
-}
-
-func TestPagesNameRealTargets(t *testing.T) {
-	makefile := read(t, repository+"/Makefile")
-	call := regexp.MustCompile("(?m)`make ([a-z][a-z0-9-]*)|^make ([a-z][a-z0-9-]*)(?:$| +[#A-Z])")
-	for _, page := range sources(t, ".md") {
-		for _, found := range call.FindAllStringSubmatch(read(t, page), -1) {
-			if target := found[1] + found[2]; !strings.Contains(makefile, "\n"+target+":") {
-				t.Errorf("%s: the Makefile has no target %s", pageName(page), target)
-			}
-		}
-	}
 }

@@ -14,7 +14,7 @@ const repository = "../../.."
 
 // TestPaths makes sure that the pages name only files and headings that exist.
 func TestPaths(t *testing.T) {
-	named := regexp.MustCompile("`((?:mk-cni|mknetd|shim|mk-agent|spec|tests|deploy|docs)/[^ `*]*)`")
+	named := regexp.MustCompile("`((?:mk-cni|mknetd|shim|mk-agent|internal|spec|tests|deploy|docs)/[^ `*]*)`")
 	link := regexp.MustCompile(`\]\(([^):#]*)(?:#([^)]+))?\)`)
 	for _, page := range sources(t, ".md") {
 		text := read(t, page)
