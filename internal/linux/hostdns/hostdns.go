@@ -20,14 +20,6 @@ var files = []string{
 	"run/dnsmasq/resolv.conf",                // Debian's dnsmasq with resolvconf
 }
 
-// Paths returns the files that ForChild may read on the host.
-func Paths() (all []string) {
-	for _, name := range files {
-		all = append(all, "/"+name)
-	}
-	return all
-}
-
 // ForChild returns the DNS of a new child. Its servers come from the first source that has
 // usable ones: the request, mknetd's configuration, or the host, whose root directory is
 // root. The other settings come from the first source that is not empty.

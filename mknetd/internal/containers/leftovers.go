@@ -46,16 +46,6 @@ func containerDir(ctx context.Context, id string, ofDocker bool) string {
 	return ""
 }
 
-// mayHaveLeftovers returns true if the store has a kind of file that isLeftover judges, or cannot be listed.
-func (s *Server) mayHaveLeftovers() bool {
-	files, err := os.ReadDir(s.store.Dir)
-	if err != nil {
-		return !os.IsNotExist(err)
-	}
-	kinds := []string{store.OverrideSuffix, store.ListedSuffix, store.ListSuffix}
-	return slices.ContainsFunc(files, func(f os.DirEntry) bool { return slices.Contains(kinds, filepath.Ext(f.Name())) })
-}
-
 func (s *Server) isLeftover(name string) bool {
 	var l wanted.Lifetime
 	switch filepath.Ext(name) {

@@ -10,7 +10,6 @@ import (
 	"mknet/mknetd/internal/containers/members"
 	"mknet/mknetd/internal/containers/podman"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/system/filewatch"
 )
 
 const dockerSocket = "/run/docker.sock"
@@ -20,16 +19,12 @@ var dockerPools = []netip.Prefix{netip.MustParsePrefix("172.16.0.0/12"), netip.M
 
 // keepReservations steers dockerd around the subnets that checkSubnets refuses. dockerd would offer
 // such a subnet again at each try, or give it to a bridge.
-func (s *Server) keepReservations(ctx context.Context, files *filewatch.Watcher) {
-	due := wakeup.NewSignal()
-	s.work.Go(func() { links.NotifyUnreserved(ctx, due) })
+func (s *Server) keepReservations(ctx context.Context) {
 	host := links.New()
 	var reserved []netip.Addr // nil until the routes of the last mknetd are checked
 	failing := false
 	for {
-		files.Notify(due, dockerSocket)
 		if _, err := os.Stat(dockerSocket); err == nil { // other hosts get no route
-			files.Notify(due, podman.NetworkDir)
 			wanted := s.reservations()
 			if reserved != nil && slices.Equal(wanted, reserved) {
 				err = host.EnsureReserved(wanted)
@@ -42,11 +37,8 @@ func (s *Server) keepReservations(ctx context.Context, files *filewatch.Watcher)
 				s.log.Warn("cannot keep Docker's networks out of mknetd's pools, trying again", "err", err)
 			}
 			failing = err != nil
-			if failing {
-				due.Send()
-			}
 		}
-		if !due.Tick(ctx, members.SweepEvery) {
+		if !wakeup.Tick(ctx, members.SweepEvery) {
 			return
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"os"
 	"sync"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/containers/calls"
 	"mknet/mknetd/internal/containers/docker"
@@ -27,7 +28,6 @@ import (
 	"mknet/mknetd/internal/containers/store"
 	"mknet/mknetd/internal/flows"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/system/filewatch"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -59,9 +59,7 @@ func newServer(engine members.Engine, recorder *flows.Recorder, cfg config.Confi
 }
 
 // Start serves the engines until Close.
-func Start(
-	engine members.Engine, recorder *flows.Recorder, files *filewatch.Watcher, cfg config.Config, log *slog.Logger,
-) (*Server, error) {
+func Start(engine members.Engine, recorder *flows.Recorder, cfg config.Config, log *slog.Logger) (*Server, error) {
 	socket, err := calls.Listen(context.Background())
 	if err != nil {
 		return nil, err
@@ -74,33 +72,23 @@ func Start(
 	s.calls = calls.NewServer(socket, mux)
 	ctx, cancel := context.WithCancel(context.Background())
 	s.stop = cancel
-	s.work.Go(func() { s.keepReservations(ctx, files) })
+	s.work.Go(func() { s.keepReservations(ctx) })
 	s.work.Go(func() {
 		s.members.Resume() // first, because the ports of many containers take a while
 		s.members.Sweep(ctx)
 		s.work.Go(s.calls.Serve)
-		s.sweepRegularly(ctx, files)
+		s.sweepRegularly(ctx)
 	})
 	return s, nil
 }
 
-// sweepRegularly looks for what no engine tells, until ctx ends. It rests while no container runs, and no file waits
-// for the end of a container or network.
-func (s *Server) sweepRegularly(ctx context.Context, files *filewatch.Watcher) {
-	due := s.store.Changed
+// sweepRegularly looks for what no engine tells, until ctx ends.
+func (s *Server) sweepRegularly(ctx context.Context) {
 	for {
-		if s.members.NeedsSweep() {
-			due.Send()
-		} else {
-			files.Notify(due, podman.TeardownDir, s.store.Dir)
-		}
-		err := s.podman.FinishTeardowns(ctx) // a setup reports the error
+		_ = s.podman.FinishTeardowns(ctx) // until the next turn; a setup reports the error
 		s.docker.Follow(ctx)
 		s.members.RemoveLeftovers(s.isLeftover)
-		if err != nil || s.members.NeedsSweep() || s.mayHaveLeftovers() {
-			due.Send()
-		}
-		if !due.Tick(ctx, members.SweepEvery) {
+		if !wakeup.Tick(ctx, members.SweepEvery) {
 			return
 		}
 		s.members.Sweep(ctx)

@@ -33,7 +33,6 @@ import (
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/records"
-	"mknet/mknetd/internal/system/filewatch"
 	"mknet/mknetd/internal/trace"
 	"mknet/spec/delqueue"
 )
@@ -44,7 +43,6 @@ type core struct {
 	log *slog.Logger
 
 	records   *records.Store     // a file for each endpoint; its lock keeps a second mknetd out
-	files     *filewatch.Watcher // wakes the loops that read the host's files
 	links     *links.Host        // makes links, addresses and routes
 	firewall  *firewall.Firewall // makes the rules of iptables
 	host      *host.Shared       // the uplink, and the kernel objects that all endpoints share
@@ -138,10 +136,7 @@ func openCore(
 		cfg:     cfg,
 		log:     log,
 		records: store,
-		files:   filewatch.New(),
 	}
-	toClose.add("files", c.files.Close)
-
 	var err error
 	c.links, err = links.Open()
 	if err != nil {
@@ -172,7 +167,6 @@ func openCore(
 
 	c.engine, err = engine.New(engine.Config{Config: cfg, DeferredDir: delqueue.DefaultDir}, log, engine.Deps{
 		Records:   store,
-		Files:     c.files,
 		Links:     c.links,
 		Firewall:  c.firewall,
 		Host:      c.host,
@@ -285,7 +279,7 @@ func (d *daemon) start(ctx context.Context) error {
 		return err
 	}
 	c.host.Start()
-	c.policies.Start(c.files)
+	c.policies.Start()
 	c.engine.Start()
 	if d.kubernetes != nil {
 		d.kubernetes.start()

@@ -192,7 +192,7 @@ func TestOrderOfClosing(t *testing.T) {
 			}
 		}
 		err := toClose.closeAll()
-		want := []string{"api", caller, "engine", "host", "policies", "repairs", "links", "files", "records"}
+		want := []string{"api", caller, "engine", "host", "policies", "repairs", "links", "records"}
 		if !slices.Equal(got, want) || !errors.Is(err, failure) {
 			t.Errorf("closed %q with %v, want %q", got, err, want)
 		}

@@ -22,7 +22,7 @@ type docker struct {
 
 // start only logs an error, because all other callers work without the driver.
 func (d *docker) start() {
-	driver, err := containers.Start(d.core.engine, d.core.flows, d.core.files, d.core.cfg, d.core.log)
+	driver, err := containers.Start(d.core.engine, d.core.flows, d.core.cfg, d.core.log)
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
 		d.core.log.Info("another mknetd serves Docker and podman")

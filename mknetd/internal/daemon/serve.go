@@ -52,7 +52,7 @@ func Serve(ctx context.Context, cfg config.Config, source config.Source, log *sl
 
 	ended := make(chan error, 1)
 	go func() { // after stopLimit, the exit of the process ends it
-		stopWatching := front.resolver.Watch(d.core.files)
+		stopWatching := front.resolver.Watch()
 		err := front.api.Serve(ctx)
 		stopWatching()
 		TellSystemd(log, "STOPPING=1")

@@ -5,20 +5,18 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
-	"os"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"mknet/internal/wakeup"
-	"mknet/mknetd/internal/system/filewatch"
 	"mknet/spec/api"
 	"mknet/spec/delqueue"
 )
 
 const (
-	// deferredEvery is how often mknetd reads the queue while it has files, or sends no events.
+	// deferredEvery is how often mknetd reads the queue.
 	deferredEvery    = time.Second
 	deferredParallel = 8
 
@@ -35,7 +33,6 @@ const (
 type deferredDels struct {
 	dir    string
 	socket string // of this mknetd
-	files  *filewatch.Watcher
 	log    *slog.Logger
 
 	taken atomic.Int64 // DELs that run has read and not finished
@@ -44,18 +41,12 @@ type deferredDels struct {
 // deleteFunc does a deferred DEL. After an error, the DEL stays in the queue.
 type deleteFunc func(context.Context, delqueue.Entry) error
 
-// poll runs all deferred DELs as they come, until ctx ends.
+// poll runs all deferred DELs regularly, until ctx ends.
 func (d *deferredDels) poll(ctx context.Context, del deleteFunc) {
-	due := wakeup.NewSignal()
-	due.Send()
-	for due.Tick(ctx, deferredEvery) {
-		d.files.Notify(due, d.dir)
+	for wakeup.Tick(ctx, deferredEvery) {
 		err := d.run(ctx, func(delqueue.Entry) bool { return true }, del)
 		if err != nil && ctx.Err() == nil {
 			d.log.Error("deferred DELs", "err", err)
-		}
-		if left, _ := os.ReadDir(d.dir); err != nil || len(left) > 0 {
-			due.Send()
 		}
 	}
 }

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
-	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -16,11 +14,10 @@ import (
 	"mknet/internal/linux/resolvconf"
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/policy"
-	"mknet/mknetd/internal/system/filewatch"
 	"mknet/spec/endpoint"
 )
 
-// dnsEvery is the pause between two readings of the host's DNS settings, while they change or send no events.
+// dnsEvery is the pause between two readings of the host's DNS settings.
 const dnsEvery = time.Second
 
 // dnsFollower gives running children the host's DNS servers. It locks an attachment for the change, but never waits
@@ -28,7 +25,6 @@ const dnsEvery = time.Second
 type dnsFollower struct {
 	resolver    endpoint.DNS // from the configuration
 	root        fs.FS        // the host's files
-	files       *filewatch.Watcher
 	log         *slog.Logger
 	attachments *keyedLocks[endpoint.Attachment]
 	hosts       *hostsFollower // runs in the same loop
@@ -81,26 +77,22 @@ func (h hostDNS) next(ep *endpoint.Endpoint) (endpoint.DNS, bool) {
 // It acts only if two readings agree, so that no child gets a half-written file. It also runs with
 // auditInterval 0, because it repairs nothing that an operator has changed.
 func (d *dnsFollower) run(ctx context.Context) {
-	due := wakeup.NewSignal()
-	d.store.Notify(due) // an ADD may have read the files before their change
+	recorded := wakeup.NewSignal()
+	d.store.Notify(recorded)
 	for pause := dnsEvery; wakeup.Sleep(ctx, pause); {
-		pause = d.follow(ctx, due)
-		if pause == 0 && !due.Tick(ctx, dnsEvery) {
+		pause = d.follow(ctx)
+		if pause == 0 && !recorded.Tick(ctx, dnsEvery) {
 			return
 		}
 	}
 }
 
-// follow reads the files once. It returns the pause until the next reading, or 0 if that can wait for due.
-func (d *dnsFollower) follow(ctx context.Context, due wakeup.Signal) (pause time.Duration) {
+// follow reads the files once. It returns the pause until the next reading, or 0 if the host has no endpoint.
+func (d *dnsFollower) follow(ctx context.Context) (pause time.Duration) {
 	if d.store.Count() == 0 {
 		return 0
 	}
-	paths := append(hostdns.Paths(), policy.HostsPath)
-	d.files.Notify(due, paths...)
-	if slices.ContainsFunc(paths, d.isUnreadable) {
-		pause = dnsEvery
-	}
+	pause = dnsEvery
 	if err := d.hosts.follow(ctx, policy.Hosts()); err != nil && ctx.Err() == nil {
 		d.log.Warn("cannot give a list the host's /etc/hosts yet, trying again", "err", err)
 		pause = maxRetry
@@ -109,22 +101,13 @@ func (d *dnsFollower) follow(ctx context.Context, due wakeup.Signal) (pause time
 	stable := resolvconf.Equal(now.ipv4, d.last.ipv4) && resolvconf.Equal(now.dualStack, d.last.dualStack)
 	d.last = now
 	if !stable {
-		return max(pause, dnsEvery)
+		return pause
 	}
 	if err := d.updateDNS(ctx, now); err != nil && ctx.Err() == nil {
 		d.log.Warn("cannot give a child the host's DNS servers yet, trying again", "err", err)
 		pause = maxRetry
 	}
-	if d.hosts.isBehind() || len(d.outdated(now)) > 0 {
-		return max(pause, dnsEvery)
-	}
 	return pause
-}
-
-// isUnreadable returns true if a file exists and cannot be read. Such an error can pass without an event.
-func (d *dnsFollower) isUnreadable(path string) bool {
-	_, err := fs.ReadFile(d.root, strings.TrimPrefix(path, "/"))
-	return err != nil && !errors.Is(err, fs.ErrNotExist)
 }
 
 // outdated returns the records that differ from the host.

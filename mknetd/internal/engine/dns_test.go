@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"mknet/internal/linux/resolvconf"
-	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
@@ -129,23 +128,15 @@ func TestDNSFollowerOpensTheNewServerBeforeItClosesTheOld(t *testing.T) {
 	})
 }
 
-func TestDNSFollowerPollsOnlyAFileThatItCannotRead(t *testing.T) {
+func TestDNSFollowerPollsOnlyForEndpoints(t *testing.T) {
 	st := emptyStore(t)
+	d := &dnsFollower{root: fstest.MapFS{}, log: quiet, hosts: &hostsFollower{store: st}, store: st}
+	if got := d.follow(t.Context()); got != 0 {
+		t.Errorf("on an empty host the pause is %s, want a rest", got)
+	}
 	addRecord(t, st, endpoint.Endpoint{})
-	for name, c := range map[string]struct {
-		root fstest.MapFS
-		want time.Duration
-	}{
-		"missing files":          {fstest.MapFS{}, 0},
-		"readable files":         {fstest.MapFS{"etc/resolv.conf": {}, "etc/hosts": {}}, 0},
-		"unreadable resolv.conf": {fstest.MapFS{"etc/resolv.conf": {Mode: os.ModeDir}}, dnsEvery},
-		"unreadable hosts":       {fstest.MapFS{"etc/hosts": {Mode: os.ModeDir}}, dnsEvery},
-	} {
-		d := &dnsFollower{root: c.root, log: quiet, hosts: &hostsFollower{store: st}, store: st}
-		due := wakeup.NewSignal()
-		d.follow(t.Context(), due) // two readings must agree
-		if got := d.follow(t.Context(), due); got != c.want {
-			t.Errorf("%s: the pause is %s, want %s", name, got, c.want)
-		}
+	d.follow(t.Context()) // two readings must agree
+	if got := d.follow(t.Context()); got != dnsEvery {
+		t.Errorf("with an endpoint the pause is %s, want %s", got, dnsEvery)
 	}
 }

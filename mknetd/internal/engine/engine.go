@@ -16,7 +16,6 @@ import (
 	"mknet/mknetd/internal/metrics"
 	"mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/records"
-	"mknet/mknetd/internal/system/filewatch"
 	"mknet/spec/endpoint"
 )
 
@@ -37,7 +36,6 @@ type Config struct {
 // Deps are the dependencies of the engine and its parts. Package daemon builds, starts and closes them.
 type Deps struct {
 	Records   *records.Store
-	Files     *filewatch.Watcher
 	Links     *links.Host
 	Firewall  *firewall.Firewall
 	Host      *host.Shared
@@ -55,7 +53,6 @@ type Engine struct {
 
 	// See Deps.
 	store     *records.Store
-	files     *filewatch.Watcher
 	links     *links.Host
 	firewall  *firewall.Firewall
 	host      *host.Shared
@@ -103,7 +100,6 @@ func New(cfg Config, log *slog.Logger, deps Deps) (*Engine, error) {
 		log:       log,
 		bootID:    bootID,
 		store:     deps.Records,
-		files:     deps.Files,
 		links:     deps.Links,
 		firewall:  deps.Firewall,
 		host:      deps.Host,

@@ -51,9 +51,6 @@ func (h *hostsFollower) follow(ctx context.Context, now *allowlist.Hosts) (faile
 	return failed
 }
 
-// isBehind returns true if a list may lack the version of the last call.
-func (h *hostsFollower) isBehind() bool { return h.seen != h.applied }
-
 // recompileLocked derives an endpoint's policy from its list again. It returns only errors that may pass.
 func (h *hostsFollower) recompileLocked(ctx context.Context, gen endpoint.Generation) error {
 	ep, err := h.store.Get(gen)

@@ -29,7 +29,7 @@ func (e *Engine) buildParts() {
 	e.reports = &ShimReports{store: e.store, reported: e.outages.onReport(e.ctx)}
 	e.evictor = &evictor{log: e.log, store: e.store}
 	e.lender = &lender{log: e.log, store: e.store, links: e.links}
-	e.deferred = &deferredDels{dir: e.cfg.DeferredDir, socket: e.cfg.Socket, files: e.files, log: e.log}
+	e.deferred = &deferredDels{dir: e.cfg.DeferredDir, socket: e.cfg.Socket, log: e.log}
 	e.liveness = &liveness{store: e.store, queue: e.queue, dhcp: e.dhcp, links: e.links}
 	e.outages.probe = e.View().linkOf
 	e.janitor = &janitor{
@@ -119,7 +119,6 @@ func (e *Engine) newDNSFollower() *dnsFollower {
 	return &dnsFollower{
 		resolver:    e.cfg.Resolver,
 		root:        os.DirFS("/"),
-		files:       e.files,
 		log:         e.log,
 		attachments: &e.attachments,
 		hosts:       &hostsFollower{log: e.log, store: e.store, attachments: &e.attachments, policy: e.policy},

@@ -20,7 +20,6 @@ import (
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/ipam"
 	"mknet/mknetd/internal/records"
-	"mknet/mknetd/internal/system/filewatch"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
@@ -158,7 +157,7 @@ func TestNoPartKnowsTheEngine(t *testing.T) {
 
 // A missing dependency would compile, and panic at its first use.
 func TestEachDependencyOfAPartIsSet(t *testing.T) {
-	e, err := New(Config{}, quiet, Deps{Files: filewatch.New(), Repairs: &Queue{}, Addresses: &ipam.Addresses{}})
+	e, err := New(Config{}, quiet, Deps{Repairs: &Queue{}, Addresses: &ipam.Addresses{}})
 	netlab.Must(t, err)
 	dns := e.newDNSFollower()
 	ownState := []string{"seen", "applied"}

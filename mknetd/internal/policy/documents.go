@@ -155,7 +155,7 @@ func (m *Manager) policyTrouble() []string {
 	return append(out, m.faults...)
 }
 
-// policyDirEvery is how often mknetd checks the policy folder while it changes, or sends no events.
+// policyDirEvery is how often mknetd checks the policy folder.
 const policyDirEvery = time.Second
 
 // readPolicyDir activates the folder's documents. If one is wrong, the earlier

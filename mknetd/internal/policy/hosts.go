@@ -13,10 +13,7 @@ import (
 // clockTick covers the step of file times, which is one tick of the kernel (10 ms at most).
 const clockTick = 20 * time.Millisecond
 
-// HostsPath is the file that Hosts reads.
-const HostsPath = "/etc/hosts"
-
-var etcHosts = hostsCache{path: HostsPath}
+var etcHosts = hostsCache{path: "/etc/hosts"}
 
 // Hosts returns the host's /etc/hosts. The result is the same pointer until the file changes.
 func Hosts() *allowlist.Hosts { return etcHosts.current() }

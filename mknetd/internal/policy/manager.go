@@ -21,7 +21,6 @@ import (
 	"mknet/mknetd/internal/policy/enforcer"
 	"mknet/mknetd/internal/policy/policydir"
 	"mknet/mknetd/internal/records"
-	"mknet/mknetd/internal/system/filewatch"
 	"mknet/spec/endpoint"
 	spec "mknet/spec/policy"
 )
@@ -101,9 +100,9 @@ func New(
 }
 
 // Start follows the policy directory and frees old entries of the maps, until Close.
-func (m *Manager) Start(files *filewatch.Watcher) {
+func (m *Manager) Start() {
 	if m.cfg.PolicyDir != "" {
-		m.work.Go(func() { policydir.Watch(m.ctx, files, m.cfg.PolicyDir, policyDirEvery, m.readPolicyDir) })
+		m.work.Go(func() { policydir.Watch(m.ctx, m.cfg.PolicyDir, policyDirEvery, m.readPolicyDir) })
 	}
 	m.work.Go(m.collectFlowsRegularly)
 	m.work.Go(m.sweepTables)

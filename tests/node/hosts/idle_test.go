@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/prometheus/procfs"
+	"golang.org/x/sys/unix"
 
 	"mknet/spec/delqueue"
 	"mknet/tests/lab/netlab"
@@ -15,36 +16,37 @@ import (
 )
 
 const (
-	// restTime is longer than the pause of each loop that must rest.
+	// restTime is longer than the pause of each loop that polls.
 	restTime = 3200 * time.Millisecond
-	// beforeRecheck ends before mknetd reads its files without an event.
-	beforeRecheck = 12 * time.Second
+	// maxWakeUps is for all threads in restTime. The polls of files share one tick a second, which wakes several
+	// threads: they make 12 to 25 in all.
+	maxWakeUps = 40
+	// pollPatience covers two turns of the slowest poll, on a busy machine.
+	pollPatience = 12 * time.Second
 )
 
-// awaitRest waits until no thread of mknetd has woken for restTime. The load of the machine adds no wake-ups, and
-// one loop that polls leaves no such gap.
+// wakeUps returns how often the threads of mknetd have slept. The load of the machine adds nothing to that.
+func wakeUps(t *testing.T, n *node.Node) (count int) {
+	t.Helper()
+	threads, err := procfs.AllThreads(n.DaemonPID())
+	netlab.Must(t, err)
+	for _, thread := range threads {
+		if status, err := thread.NewStatus(); err == nil { // else it has just ended
+			count += int(status.VoluntaryCtxtSwitches)
+		}
+	}
+	return count
+}
+
+// awaitRest waits until mknetd has woken at most maxWakeUps times in restTime.
 func awaitRest(t *testing.T, n *node.Node) {
 	t.Helper()
-	var last uint64
-	var since time.Time
 	netlab.Eventually(t, node.Patience, func() error {
-		time.Sleep(100 * time.Millisecond)
-		threads, err := procfs.AllThreads(n.DaemonPID())
-		netlab.Must(t, err)
-		var wakeUps uint64
-		for _, thread := range threads {
-			status, err := thread.NewStatus()
-			if err != nil {
-				return err // it has just ended
-			}
-			wakeUps += status.VoluntaryCtxtSwitches
-		}
-		if wakeUps != last {
-			last = wakeUps
-			since = time.Now()
-		}
-		if time.Since(since) < restTime {
-			return fmt.Errorf("mknetd has woken %d times, and never rested for %s", wakeUps, restTime)
+		before := wakeUps(t, n)
+		time.Sleep(restTime)
+		count := wakeUps(t, n) - before
+		if count < 0 || count > maxWakeUps { // a thread that ends takes its count along
+			return fmt.Errorf("mknetd has woken %d times in %s, want at most %d", count, restTime, maxWakeUps)
 		}
 		return nil
 	})
@@ -56,18 +58,41 @@ func TestEmptyDaemonRests(t *testing.T) {
 	awaitRest(t, n)
 }
 
+// A write through mmap(2) causes no event of inotify.
+func TestWriteThroughMmapTakesEffect(t *testing.T) {
+	suite.Node(t)
+	n := node.New(t)
+	n.Add(t, "first", netlab.New(t), "eth0")
+	await := func(server string) {
+		t.Helper()
+		netlab.Eventually(t, pollPatience, func() error {
+			_, err := netlab.Try("grep", "-rF", server, n.Dir+"/state/endpoints")
+			return err
+		})
+	}
+	const text = "nameserver 198.51.100.53\n"
+	file, err := os.Create("/run/resolv.conf") // a bind mount
+	netlab.Must(t, err)
+	defer file.Close()
+	_, err = file.WriteString(text)
+	netlab.Must(t, err)
+	await("198.51.100.53")
+	time.Sleep(restTime) // no reading is due to the first write
+
+	mapped, err := unix.Mmap(int(file.Fd()), 0, len(text), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	netlab.Must(t, err)
+	copy(mapped, "nameserver 198.51.100.54\n")
+	netlab.Must(t, unix.Munmap(mapped))
+	await("198.51.100.54")
+}
+
 func TestRestingDaemonNoticesEachChange(t *testing.T) {
 	n := node.Prepare(t, "auditInterval: 1h")
 	netlab.Must(t, netlab.EmptyDirectory("/etc/containers", 0o755))
 	n.Start(t)
-	rest := func() {
-		t.Helper()
-		netlab.Run(t, "touch", n.Dir) // the time until the recheck begins again
-		awaitRest(t, n)
-	}
 	await := func(outcome string) {
 		t.Helper()
-		netlab.Eventually(t, beforeRecheck, func() error {
+		netlab.Eventually(t, pollPatience, func() error {
 			_, err := netlab.Try("sh", "-c", outcome)
 			return err
 		})
@@ -82,7 +107,7 @@ func TestRestingDaemonNoticesEachChange(t *testing.T) {
 		{"mkdir -m 700 /run/mknet-teardown && touch /run/mknet-teardown/x", "test ! -e /run/mknet-teardown/x"},
 		{"cd " + n.Dir + " && mkdir -p policy.d && echo ] >policy.d/bad.yaml", "grep bad.yaml " + n.Dir + "/mknetd.log"},
 	} {
-		rest()
+		awaitRest(t, n)
 		netlab.Run(t, "sh", "-c", step.change)
 		await(step.outcome)
 	}
@@ -90,7 +115,7 @@ func TestRestingDaemonNoticesEachChange(t *testing.T) {
 
 	// The first endpoint must not take the port of a server that has started during the rest.
 	box := netlab.New(t)
-	rest()
+	awaitRest(t, n)
 	server, err := net.Listen("tcp4", netlab.HostAddr+":4567")
 	netlab.Must(t, err)
 	defer server.Close()
@@ -106,7 +131,7 @@ func TestRestingDaemonNoticesEachChange(t *testing.T) {
 	await("grep -r 198.51.100.53 " + n.Dir + "/state/endpoints")
 	netlab.Must(t, n.Del(t, ep))
 
-	rest()
+	awaitRest(t, n)
 	queue, err := delqueue.Open(n.DeferredDir, true)
 	netlab.Must(t, err)
 	defer queue.Close()
@@ -120,7 +145,7 @@ func TestRestingDaemonNoticesEachChange(t *testing.T) {
 	await("! ls " + n.DeferredDir + " | grep .")
 
 	// The sweep starts with the first container.
-	rest()
+	awaitRest(t, n)
 	node.CallDriver(t, "CreateNetwork", driverSubnet)
 	node.CallDriver(t, "CreateEndpoint", driverMember)
 	node.JoinDriver(t, box, driverMember)

@@ -55,13 +55,6 @@ func (k *Keeper) Sweep(ctx context.Context) {
 	}
 }
 
-// NeedsSweep returns false if Sweep has nothing to do until the store changes.
-func (k *Keeper) NeedsSweep() bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return len(k.members) > 0 || len(k.containers) > 0 || k.store.HasUnsaved()
-}
-
 // sweepLocked removes the members that an engine has forgotten, as dockerd does after a crash.
 // Their namespace would never end, because the relays have sockets in it.
 func (k *Keeper) sweepLocked(ctx context.Context) {

@@ -18,8 +18,8 @@ import (
 	"mknet/mknetd/internal/kernel/links"
 )
 
-// NetworkDir is the only way to podman's other networks, because it holds their lock during a call.
-const NetworkDir = "/etc/containers/networks"
+// networkDir is the only way to podman's other networks, because it holds their lock during a call.
+const networkDir = "/etc/containers/networks"
 
 // networkFile is a network as podman stores it.
 type networkFile struct {
@@ -31,7 +31,7 @@ type networkFile struct {
 
 // readNetworkFiles skips damaged files, as podman does.
 func readNetworkFiles() (all []networkFile) {
-	paths, _ := filepath.Glob(NetworkDir + "/*.json") // the pattern is valid
+	paths, _ := filepath.Glob(networkDir + "/*.json") // the pattern is valid
 	for _, path := range paths {
 		file := networkFile{path: path}
 		if text, err := os.ReadFile(path); err == nil && json.Unmarshal(text, &file) == nil {

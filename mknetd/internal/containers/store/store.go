@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync"
 
-	"mknet/internal/wakeup"
 	"mknet/spec/privdir"
 )
 
@@ -32,9 +31,8 @@ const maxFileBytes = 16 << 20
 
 // Store is the directory of one mknetd. You may use it concurrently.
 type Store struct {
-	Dir     string
-	Changed wakeup.Signal // sent after each Save and Keep, also if the disk has refused it
-	log     *slog.Logger
+	Dir string
+	log *slog.Logger
 
 	updating sync.Mutex
 	unsaved  unsaved
@@ -42,7 +40,7 @@ type Store struct {
 
 // New makes no file.
 func New(stateDir string, log *slog.Logger) *Store {
-	return &Store{Dir: filepath.Join(stateDir, "containers"), Changed: wakeup.NewSignal(), log: log}
+	return &Store{Dir: filepath.Join(stateDir, "containers"), log: log}
 }
 
 // inDir makes the directory only for a write, so a host without these engines has none.
@@ -56,7 +54,6 @@ func (s *Store) inDir(create bool, f func(*privdir.Dir) error) error {
 }
 
 func (s *Store) Save(name string, value any, durable privdir.Durability) error {
-	defer s.Changed.Send()
 	text, err := json.Marshal(value)
 	if err != nil {
 		return err

@@ -64,14 +64,6 @@ func (s *Store) keepText(name string, text []byte) {
 		err = s.Save(name, json.RawMessage(text), privdir.Synced)
 	}
 	s.unsaved.set(name, unsavedFile{text, err})
-	s.Changed.Send()
-}
-
-// HasUnsaved returns true if SaveAgain has work.
-func (s *Store) HasUnsaved() bool {
-	s.unsaved.mu.Lock()
-	defer s.unsaved.mu.Unlock()
-	return len(s.unsaved.files) > 0
 }
 
 // SaveAgain tries the unsaved files once more.

@@ -1,7 +1,6 @@
 package links
 
 import (
-	"context"
 	"errors"
 	"net/netip"
 	"slices"
@@ -10,8 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/linux/ipnet"
-	"mknet/internal/linux/nlio"
-	"mknet/internal/wakeup"
 )
 
 // reservationMetric lets any other route to that address win.
@@ -48,13 +45,4 @@ func (h *Host) EnsureReserved(addresses []netip.Addr) (err error) {
 		err = errors.Join(err, unless(unix.EEXIST, h.route.RouteAdd(reservation(a))))
 	}
 	return err
-}
-
-// NotifyUnreserved sends due when a reservation may be gone, until ctx ends.
-func NotifyUnreserved(ctx context.Context, due wakeup.Signal) {
-	nlio.Notify(ctx, nlio.Groups{
-		Protocol: unix.NETLINK_ROUTE,
-		Numbers:  []uint32{unix.RTNLGRP_IPV4_ROUTE},
-		Types:    []uint16{unix.RTM_DELROUTE},
-	}, due)
 }

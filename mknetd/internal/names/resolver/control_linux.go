@@ -23,7 +23,7 @@ const (
 	askCounts   = 'c'
 	askOrigin   = 'o'
 	askNothing  = 'n'
-	askToHold   = 'h' // the resolver hangs up only at its end; before release 0.8 at once
+	askToHold   = 'h' // the resolver hangs up only at its end; mknetd 0.8 asks for that
 )
 
 const controlTime = 10 * time.Second

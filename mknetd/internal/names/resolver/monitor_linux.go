@@ -3,7 +3,6 @@ package resolver
 import (
 	"context"
 	"errors"
-	"net"
 	"os"
 	"slices"
 	"sync"
@@ -15,7 +14,6 @@ import (
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/metrics"
 	"mknet/mknetd/internal/names/forwarder"
-	"mknet/mknetd/internal/system/filewatch"
 )
 
 const (
@@ -56,51 +54,29 @@ func (m Monitor) Collect(to metrics.Scrape) {
 }
 
 // Watch ends the redirect of a resolver that was killed and not replaced, until you call stop.
-func (m Monitor) Watch(files *filewatch.Watcher) (stop func()) {
+func (m Monitor) Watch() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var watching sync.WaitGroup
-	watching.Go(func() { m.watch(ctx, files, monitorInterval, func() error { return endRedirect(m.Pins) }) })
+	watching.Go(func() { m.watch(ctx, monitorInterval, func() error { return endRedirect(m.Pins) }) })
 	return func() { cancel(); watching.Wait() }
 }
 
-// watch calls end if the resolver is gone at two turns in a row. It rests until the resolver hangs up, or the file of
-// its socket changes. A pidfd would not do, because a resolver passes the socket on to its successor.
-func (m Monitor) watch(ctx context.Context, files *filewatch.Watcher, interval time.Duration, end func() error) {
-	due := wakeup.NewSignal()
+// watch calls end if the resolver is gone at two turns in a row. It tries the socket, because a resolver passes that on
+// to its successor, so a pidfd would not do.
+func (m Monitor) watch(ctx context.Context, interval time.Duration, end func() error) {
 	for wasGone := false; ctx.Err() == nil; {
-		files.Notify(due, m.Control)
-		conn, err := call(m.Control, askToHold, scrapeTime)
-		switch {
-		case err == nil:
-			wasGone = false
-			tickWhileHolding(ctx, conn, due, interval)
-		case meansGone(err) && wasGone:
-			err = end()
-			wasGone = err != nil
-			if err != nil {
-				due.Send()
-			}
-			due.Tick(ctx, interval)
-		default:
-			wasGone = meansGone(err)
-			wakeup.Sleep(ctx, interval)
+		gone := isGone(m.Control)
+		if gone && !wasGone {
+			wasGone = true
+			wakeup.Sleep(ctx, interval) // the next tick may come before a restart has ended
+			continue
 		}
+		if gone {
+			_ = end() // the next turn tries again
+		}
+		wasGone = gone
+		wakeup.Tick(ctx, interval)
 	}
-}
-
-// tickWhileHolding waits for the tick after due, or after the end of the connection. It closes the connection.
-func tickWhileHolding(ctx context.Context, conn net.Conn, due wakeup.Signal, interval time.Duration) {
-	var holder sync.WaitGroup
-	defer holder.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	holder.Go(func() {
-		hold(ctx, conn)
-		if ctx.Err() == nil {
-			due.Send()
-		}
-	})
-	due.Tick(ctx, interval)
 }
 
 // isGone returns true if no process has the control socket.
@@ -109,10 +85,6 @@ func isGone(control string) bool {
 	if err == nil {
 		_ = conn.Close() // it has no reply
 	}
-	return meansGone(err)
-}
-
-func meansGone(err error) bool {
 	return errors.Is(err, unix.ECONNREFUSED) || errors.Is(err, os.ErrNotExist)
 }
 

@@ -4,30 +4,26 @@ import (
 	"net"
 	"os"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"mknet/internal/wakeup"
-	"mknet/mknetd/internal/system/filewatch"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/suite"
 )
 
-// countedListener counts the monitor's calls.
-type countedListener struct {
+// calledListener reports the monitor's calls.
+type calledListener struct {
 	net.Listener
 	hangsUp bool // as release 0.7 does
-	calls   atomic.Int64
 	called  wakeup.Signal
 }
 
-func (l *countedListener) Accept() (net.Conn, error) {
+func (l *calledListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
 	if err == nil && l.hangsUp {
 		conn.Close()
 	}
-	l.calls.Add(1)
 	l.called.Send()
 	return conn, err
 }
@@ -36,13 +32,11 @@ func TestMonitorEndsTheRedirectOfEachKilledResolver(t *testing.T) {
 	suite.Root(t)
 	const interval = 5 * time.Millisecond
 	m := Monitor{Control: "/run/monitored.sock"}
-	files := filewatch.New()
-	t.Cleanup(files.Close)
 	var work sync.WaitGroup
 	t.Cleanup(work.Wait)
 	ended := wakeup.NewSignal()
 	work.Go(func() {
-		m.watch(t.Context(), files, interval, func() error {
+		m.watch(t.Context(), interval, func() error {
 			ended.Send()
 			return nil
 		})
@@ -51,7 +45,7 @@ func TestMonitorEndsTheRedirectOfEachKilledResolver(t *testing.T) {
 		t.Helper()
 		select {
 		case <-signal:
-		case <-time.After(20 * time.Second): // before the watcher signals without an event
+		case <-time.After(20 * time.Second):
 			t.Fatalf("the monitor has missed %s", what)
 		}
 	}
@@ -61,13 +55,13 @@ func TestMonitorEndsTheRedirectOfEachKilledResolver(t *testing.T) {
 		netlab.Must(t, err)
 		t.Cleanup(func() { socket.Close() })
 		netlab.Must(t, os.Rename(m.Control+".new", m.Control)) // so the file stays, as after a kill
-		listener := &countedListener{Listener: socket, hangsUp: isOld, called: wakeup.NewSignal()}
+		listener := &calledListener{Listener: socket, hangsUp: isOld, called: wakeup.NewSignal()}
 		work.Go(func() { new(parent).serveControl(listener) })
 		await(listener.called, "a start")
 		ended.Clear()
 		time.Sleep(20 * interval)
-		if calls := listener.calls.Load(); len(ended) > 0 || !isOld && calls > 2 {
-			t.Errorf("a live resolver got %d calls, and %d ends of its redirect", calls, len(ended))
+		if len(ended) > 0 {
+			t.Error("the monitor has ended the redirect of a live resolver")
 		}
 		socket.Close()
 		await(ended, "a kill")

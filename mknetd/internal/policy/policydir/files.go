@@ -16,7 +16,6 @@ import (
 
 	"mknet/internal/linux/atomicfile"
 	"mknet/internal/wakeup"
-	"mknet/mknetd/internal/system/filewatch"
 	"mknet/spec/api"
 	"mknet/spec/crash"
 	"mknet/spec/policy"
@@ -181,11 +180,9 @@ const retryEvery = 30 * time.Second
 
 // Watch calls f at once, and again after the folder has changed, until ctx ends. It waits
 // until a change is one interval old, so that f does not read half a file.
-func Watch(ctx context.Context, files *filewatch.Watcher, dir string, interval time.Duration, f func() error) {
-	due := wakeup.NewSignal()
+func Watch(ctx context.Context, dir string, interval time.Duration, f func() error) {
 	taken, failed, tried := "nothing yet", false, time.Time{}
 	for seen := stamp(dir); ctx.Err() == nil; {
-		files.Notify(due, dir)
 		next := time.Now().Add(interval)
 		now := stamp(dir)
 		if now == seen && (now != taken || failed && time.Since(tried) >= retryEvery) {
@@ -195,7 +192,7 @@ func Watch(ctx context.Context, files *filewatch.Watcher, dir string, interval t
 		if now != taken || failed || time.Now().After(next) {
 			wakeup.Sleep(ctx, time.Until(next))
 		} else {
-			due.Tick(ctx, interval)
+			wakeup.Tick(ctx, interval)
 		}
 	}
 }

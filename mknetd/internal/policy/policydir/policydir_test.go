@@ -15,7 +15,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"mknet/mknetd/internal/system/filewatch"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 	"mknet/spec/privdir"
@@ -286,15 +285,13 @@ func TestWatch(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		files := filewatch.New()
-		defer files.Close()
-		Watch(ctx, files, dir, 5*time.Millisecond, func() error { calls <- struct{}{}; return nil })
+		Watch(ctx, dir, 5*time.Millisecond, func() error { calls <- struct{}{}; return nil })
 	}()
 	called := func(what string) {
 		t.Helper()
 		select {
 		case <-calls:
-		case <-time.After(20 * time.Second): // before the watcher signals without an event
+		case <-time.After(20 * time.Second):
 			t.Fatalf("%s was not noticed", what)
 		}
 	}
@@ -315,18 +312,16 @@ func TestWatch(t *testing.T) {
 	<-done
 }
 
-// The event of a truncation comes before the writer has finished.
+// A truncation shows before the writer has finished.
 func TestWatchLetsAChangeAgeAfterItsEvent(t *testing.T) {
 	const interval = 100 * time.Millisecond
 	dir := t.TempDir()
 	write(t, dir, "a.yaml", group("a"), 0o644)
-	files := filewatch.New()
-	defer files.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	var truncated time.Time
 	var age time.Duration
-	Watch(ctx, files, dir, interval, func() error {
+	Watch(ctx, dir, interval, func() error {
 		if truncated.IsZero() {
 			truncated = time.Now()
 			return os.Truncate(filepath.Join(dir, "a.yaml"), 0)
@@ -365,7 +360,7 @@ func TestWatchTriesAgain(t *testing.T) {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			Watch(ctx, nil, dir, time.Second, func() error {
+			Watch(ctx, dir, time.Second, func() error {
 				mu.Lock()
 				defer mu.Unlock()
 				calls = append(calls, time.Since(last))
