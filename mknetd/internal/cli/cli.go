@@ -13,6 +13,7 @@ import (
 	"mknet/internal/job/shutdown"
 	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/cli/subcmd"
+	"mknet/mknetd/internal/cluster/kubeapi"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/doctor"
 	"mknet/mknetd/internal/restart"
@@ -119,7 +120,7 @@ func (p *Program) configCommand() *cobra.Command {
 
 // checkStart returns the reasons why serve would refuse a valid configuration on this host.
 func checkStart(cfg config.Config) error {
-	if err := cfg.CheckHost(); err != nil {
+	if err := cfg.CheckHost(kubeapi.CheckKubeconfig); err != nil {
 		return err
 	}
 	return restart.Check(cfg)

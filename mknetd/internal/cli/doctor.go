@@ -12,6 +12,7 @@ import (
 
 	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/cli/subcmd"
+	"mknet/mknetd/internal/cluster/kubeapi"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/doctor"
 )
@@ -53,7 +54,7 @@ func (p *Program) doctorCommand() *cobra.Command {
 					n.Config.Socket = socket
 				}
 			} else {
-				n.ConfigErr = n.Config.CheckHost()
+				n.ConfigErr = n.Config.CheckHost(kubeapi.CheckKubeconfig)
 			}
 			done := p.working()
 			found, err := n.Run(cmd.Context(), only...)

@@ -15,8 +15,6 @@ import (
 	"strconv"
 
 	"golang.org/x/sys/unix"
-	"k8s.io/client-go/rest"
-	"k8s.io/client-go/tools/clientcmd"
 
 	"mknet/mknetd/internal/records"
 	"mknet/spec/privdir"
@@ -25,8 +23,8 @@ import (
 
 // CheckHost returns an *Error if serve cannot use a group, file or address that the
 // configuration names. It changes nothing. Load does not call it, because purge and the
-// clients must work without these.
-func (c Config) CheckHost() error {
+// clients must work without these. The caller supplies checkKubeconfig, so that this package needs no client-go.
+func (c Config) CheckHost(checkKubeconfig func(path string) error) error {
 	var f faults
 	note := func(key string, err error) {
 		if err != nil {
@@ -193,12 +191,4 @@ func checkListener(address, socket string) error {
 		return err
 	}
 	return l.Close()
-}
-
-func checkKubeconfig(path string) error {
-	cfg, err := clientcmd.BuildConfigFromFlags("", path)
-	if err == nil {
-		_, err = rest.TLSConfigFor(cfg)
-	}
-	return err
 }

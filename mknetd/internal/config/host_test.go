@@ -32,14 +32,14 @@ func TestCheckHostRefusesAStateDirThatServeCannotUse(t *testing.T) {
 			if err := c.prepare(dir); err != nil {
 				t.Fatal(err)
 			}
-			err := Config{Socket: dir + ".sock", StateDir: dir}.CheckHost()
+			err := Config{Socket: dir + ".sock", StateDir: dir}.CheckHost(nil)
 			if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 				t.Errorf("got %v, want %q", err, c.want)
 			}
 		})
 	}
 	for _, dir := range []string{"/proc/mknet", "/sys/mknet/state"} {
-		if err := (Config{Socket: t.TempDir() + "/sock", StateDir: dir}).CheckHost(); err == nil || !strings.Contains(err.Error(), "only the kernel") {
+		if err := (Config{Socket: t.TempDir() + "/sock", StateDir: dir}).CheckHost(nil); err == nil || !strings.Contains(err.Error(), "only the kernel") {
 			t.Errorf("%s: got %v", dir, err)
 		}
 	}

@@ -69,6 +69,15 @@ func Connect(kubeconfig string, log *slog.Logger) (*Client, error) {
 	return c, err
 }
 
+// CheckKubeconfig returns an error if the file, or a certificate that it names, is unusable. It calls no server.
+func CheckKubeconfig(path string) error {
+	cfg, err := readConfig(path)
+	if err == nil {
+		_, err = rest.TLSConfigFor(cfg)
+	}
+	return err
+}
+
 func readConfig(kubeconfig string) (*rest.Config, error) {
 	if kubeconfig == "" {
 		return rest.InClusterConfig()
