@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +13,7 @@ import (
 
 	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/cli/subcmd"
+	"mknet/mknetd/internal/cluster"
 	"mknet/mknetd/internal/cluster/kubeapi"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/doctor"
@@ -39,6 +41,7 @@ func (p *Program) doctorCommand() *cobra.Command {
 	form := output("table")
 	var only []string
 	n := doctor.New()
+	n.ProbeNodes = probeNodes
 	cmd := &cobra.Command{
 		Use: "doctor", Short: "diagnose this host, and suggest fixes", Args: cobra.NoArgs, Long: doctorHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -74,6 +77,15 @@ func (p *Program) doctorCommand() *cobra.Command {
 	cmd.Flags().StringVar(&n.CNIConfDir, "cni-conf-dir", n.CNIConfDir, "directory of CNI configurations")
 	cmd.Flags().StringSliceVar(&n.CNIBinDirs, "cni-bin-dir", n.CNIBinDirs, "directories of CNI plugins")
 	return cmd
+}
+
+// probeNodes returns a finding for each outage between this node and the others.
+func probeNodes(ctx context.Context, stateDir string) (found []doctor.Finding, _ error) {
+	outages, err := cluster.Probe(ctx, stateDir)
+	for _, o := range outages {
+		found = append(found, doctor.Finding{What: o.What, Do: o.Do})
+	}
+	return found, err
 }
 
 // doctorBySudo refuses flags with paths, because root would read, write or run the user's files.

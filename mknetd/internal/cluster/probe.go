@@ -11,13 +11,11 @@ import (
 	"path/filepath"
 	"slices"
 
+	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/kernel/tunnel"
 )
 
 const (
-	// StateDir is the directory of this package, below mknetd's stateDir.
-	StateDir = "kubernetes"
-
 	smallPacketBytes = 84 // as ping sends them
 	maxNamedNodes    = 5
 )
@@ -29,7 +27,7 @@ type Outage struct{ What, Do string }
 // ranges, so that they take the way of pods' packets. It returns one Outage for each cause.
 func Probe(ctx context.Context, stateDir string) ([]Outage, error) {
 	var t topology
-	text, err := os.ReadFile(filepath.Join(stateDir, StateDir, topologyFile))
+	text, err := os.ReadFile(filepath.Join(stateDir, config.ClusterDir, topologyFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil // the node has not joined, which its health says
 	}

@@ -12,6 +12,7 @@ import (
 
 	"mknet/mknetd/internal/cluster/claims"
 	"mknet/mknetd/internal/cluster/controller"
+	"mknet/mknetd/internal/config"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 	"mknet/spec/privdir"
@@ -72,7 +73,7 @@ func TestFilesOfTheRelease(t *testing.T) {
 func TestEncryptionOfEachRelease(t *testing.T) {
 	suite.Quick(t)
 	sample.EachWithEncryption(t, func(t *testing.T, top string) {
-		path := filepath.Join(top, "state", StateDir)
+		path := filepath.Join(top, "state", config.ClusterDir)
 		dir, err := privdir.Open(path, false)
 		netlab.Must(t, err)
 		defer dir.Close()

@@ -32,7 +32,7 @@ type kubernetes struct {
 func awaitPodRange(
 	ctx context.Context, cfg config.Config, store *records.Store, log *slog.Logger,
 ) (*cluster.Node, error) {
-	dir, err := store.Dir(cluster.StateDir)
+	dir, err := store.Dir(config.ClusterDir)
 	if err != nil {
 		return nil, err
 	}

@@ -6,13 +6,13 @@ import (
 	"path/filepath"
 	"strings"
 
-	"mknet/mknetd/internal/cluster"
+	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/restart"
 	"mknet/spec/api"
 )
 
 // checkCluster sends packets to the other nodes of a Kubernetes cluster.
-func checkCluster(ctx context.Context, n *Input) (found []Finding) {
+func checkCluster(ctx context.Context, n *Input) []Finding {
 	if !n.Config.Kubernetes.Enabled() {
 		if n.hasSignOfCluster() {
 			n.cannotRun("this host is a node, but doctor's configuration has no Kubernetes cluster",
@@ -20,15 +20,12 @@ func checkCluster(ctx context.Context, n *Input) (found []Finding) {
 		}
 		return nil
 	}
-	// Probe sends nothing before the node has joined, and only mknetd knows that.
+	// The probe sends nothing before the node has joined, and only mknetd knows that.
 	n.noteCauses(api.CauseNotJoined)
 	n.noteError(n.daemonErr, n.runAllChecks())
-	outages, err := cluster.Probe(ctx, n.Config.StateDir)
+	found, err := n.ProbeNodes(ctx, n.Config.StateDir)
 	if err != nil {
 		return one("packets to other nodes cannot be tried: "+err.Error(), restartDaemon())
-	}
-	for _, o := range outages {
-		found = append(found, Finding{What: o.What, Do: o.Do})
 	}
 	return found
 }
@@ -39,7 +36,7 @@ func (n *Input) hasSignOfCluster() bool {
 	if inCluster, noted := restart.InCluster(); noted {
 		return inCluster
 	}
-	_, err := os.Stat(filepath.Join(n.Config.StateDir, cluster.StateDir))
+	_, err := os.Stat(filepath.Join(n.Config.StateDir, config.ClusterDir))
 	return err == nil
 }
 

@@ -35,6 +35,10 @@ type Input struct {
 	// ConfigIsDefault is true if the file did not load, so that Config has the defaults.
 	ConfigIsDefault bool
 
+	// ProbeNodes sends packets to the other nodes. The check "cluster" needs it. The caller supplies it, so that this
+	// package needs no client-go.
+	ProbeNodes func(ctx context.Context, stateDir string) ([]Finding, error)
+
 	// Folders, which tests replace.
 	CNIConfDir, Proc, Dev, Shims string
 	CNIBinDirs                   []string
