@@ -46,7 +46,7 @@ func (p *Program) namesCommand() *cobra.Command {
 			defer stop()
 			log := newLogger(p.Stderr, cfg.Log)
 			err = resolver.Run(ctx, resolver.Config{
-				Settings: resolverSettings(cfg), Pins: cfg.PinDir(), Control: resolver.ControlSocket(cfg.Socket),
+				Settings: resolverSettings(cfg), Pins: cfg.PinDir(), Control: config.ResolverSocket(cfg.Socket),
 				Origin: origin, Log: log, Ready: func() { daemon.TellSystemd(log, "READY=1") }, MayReload: wouldResolve,
 			})
 			if err != nil {

@@ -73,7 +73,7 @@ func (c Config) Warnings() (lines []string) {
 			lines = append(lines, fmt.Sprintf("egress: this host has no interface %q, so child kernels cannot start", c.Egress))
 		}
 	}
-	if len(c.Socket+".names") > maxSocketBytes { // see resolver.ControlSocket
+	if len(ResolverSocket(c.Socket)) > maxSocketBytes {
 		lines = append(lines, "socket: is too long for the resolver, which adds .names to it")
 	}
 	return lines

@@ -2,3 +2,6 @@ package config
 
 // ClusterDir is the directory of package cluster, below stateDir.
 const ClusterDir = "kubernetes"
+
+// ResolverSocket returns the path of the resolver's control socket, which lies beside mknetd's.
+func ResolverSocket(daemonSocket string) string { return daemonSocket + ".names" }

@@ -194,7 +194,7 @@ type frontend struct {
 
 // listen builds the metrics and the API, and opens the API's sockets. access says who may call.
 func (d *daemon) listen(ctx context.Context, access api.Config, toClose *closers) (*frontend, error) {
-	names := &resolver.Monitor{Pins: d.core.cfg.PinDir(), Control: resolver.ControlSocket(d.core.cfg.Socket)}
+	names := &resolver.Monitor{Pins: d.core.cfg.PinDir(), Control: config.ResolverSocket(d.core.cfg.Socket)}
 	parts := d.apiParts()
 	set := metrics.New(parts.Status, d.collectors(names)...)
 	access.Parts = parts

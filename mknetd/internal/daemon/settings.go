@@ -70,7 +70,7 @@ func newTracer(cfg config.Config, view engine.View, log *slog.Logger) *trace.Tra
 		Metadata: cfg.Metadata(),
 		Log:      log,
 		Resolver: func() error {
-			_, err := resolver.Problems(resolver.ControlSocket(cfg.Socket))
+			_, err := resolver.Problems(config.ResolverSocket(cfg.Socket))
 			return err
 		},
 	}

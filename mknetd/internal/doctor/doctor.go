@@ -162,7 +162,9 @@ func (n *Input) Run(ctx context.Context, only ...string) ([]Finding, error) {
 		}
 		return firewall.Denials(ctx, n.inFlavour, names, n.withStandIns(), n.asksHost)
 	})
-	n.resolverOrigin = sync.OnceValues(func() (resolver.Origin, error) { return resolver.OriginOf(resolver.ControlSocket(n.Config.Socket)) })
+	n.resolverOrigin = sync.OnceValues(func() (resolver.Origin, error) {
+		return resolver.OriginOf(config.ResolverSocket(n.Config.Socket))
+	})
 	n.ask(ctx)
 	defer n.client.Close()
 	n.named = len(only) > 0

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/text/cure"
+	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/records"
@@ -24,7 +25,7 @@ import (
 func checkNames(ctx context.Context, n *Input) (found []Finding) {
 	users, err := datapath.WithNames(n.Config.PinDir())
 	n.noteMapError(err)
-	problems, err := resolver.Problems(resolver.ControlSocket(n.Config.Socket))
+	problems, err := resolver.Problems(config.ResolverSocket(n.Config.Socket))
 	if len(users) == 0 && len(problems) == 0 {
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"mknet/internal/wakeup"
+	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/localports"
@@ -57,7 +58,7 @@ func (m *Manager) SetList(ep endpoint.Endpoint, u ListUpdate) (endpoint.Endpoint
 		return ep, none, m.undoList(changed, ep, update, err)
 	}
 	if ep.Policy != "" && next.Policy != "" { // a warm sandbox gets its narrow policy
-		resolver.Follow(resolver.ControlSocket(m.cfg.Socket))
+		resolver.Follow(config.ResolverSocket(m.cfg.Socket))
 	}
 	if !u.List.AddsToNothing() {
 		warnings = append(warnings, m.ownWarnings(ep, spec.Own(rights.Spec))...)

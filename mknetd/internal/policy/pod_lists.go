@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 
+	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
@@ -38,7 +39,7 @@ func (m *Manager) NoteList(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
 // FollowLists does the slow work after allow lists have changed. used: a pod has one.
 func (m *Manager) FollowLists(used bool) (err error) {
 	if dp := m.Datapath(); used && dp != nil {
-		resolver.Follow(resolver.ControlSocket(m.cfg.Socket))
+		resolver.Follow(config.ResolverSocket(m.cfg.Socket))
 		_ = dp.EnableTLS() // now, so that a warm pod gets its first name sooner; the enforcer reports an error
 	}
 	mayChange := func(ep *endpoint.Endpoint) bool { return ep.State == endpoint.Ready && (used || needsList(ep)) }

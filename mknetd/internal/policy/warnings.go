@@ -11,7 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/names/resolver"
+	"mknet/internal/text/cure"
+	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/policy/enforcer"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/policydir"
@@ -170,13 +171,13 @@ func (m *Manager) missingResolver(egress ...spec.Rules) []string {
 	if !slices.ContainsFunc(egress, spec.Rules.NeedsResolver) || !m.ResolverIsGone() {
 		return nil
 	}
-	return []string{"the resolver does not run, so no domain name resolves or opens" + resolver.StartHint}
+	return []string{"the resolver does not run, so no domain name resolves or opens" + cure.ResolverHint}
 }
 
 // ResolverIsGone returns true if no process has the resolver's control socket.
 func (m *Manager) ResolverIsGone() bool {
 	// No request, so that a busy resolver does not delay the change.
-	conn, err := net.Dial("unix", resolver.ControlSocket(m.cfg.Socket))
+	conn, err := net.Dial("unix", config.ResolverSocket(m.cfg.Socket))
 	if err == nil {
 		_ = conn.Close() // nothing was written
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"mknet/internal/text/cure"
-	"mknet/mknetd/internal/names/resolver"
+	"mknet/mknetd/internal/config"
 	"mknet/spec/client"
 )
 
@@ -59,5 +59,5 @@ func (j *job) awaitResolver() {
 		return
 	}
 	daemonAge := time.Since(info.ModTime()).Abs()
-	j.await("the resolver to start", resolver.ControlSocket(j.socket), startPatience-daemonAge, cure.StartResolver())
+	j.await("the resolver to start", config.ResolverSocket(j.socket), startPatience-daemonAge, cure.StartResolver())
 }

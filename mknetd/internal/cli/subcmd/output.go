@@ -9,7 +9,6 @@ import (
 
 	"mknet/internal/job/shutdown"
 	"mknet/internal/text/cure"
-	"mknet/mknetd/internal/names/resolver"
 )
 
 // Output has the streams of a command.
@@ -23,7 +22,7 @@ type Output struct {
 func (o Output) Warn(lines ...string) {
 	for _, line := range lines {
 		// The daemon cannot know whether the reader needs sudo, or has mknetd in PATH.
-		if cause, found := strings.CutSuffix(line, resolver.StartHint); found {
+		if cause, found := strings.CutSuffix(line, cure.ResolverHint); found {
 			line = cause + "; " + cure.StartResolver()
 		}
 		fmt.Fprintln(o.Stderr, "mknetd: warning:", line)

@@ -28,12 +28,6 @@ const (
 
 const controlTime = 10 * time.Second
 
-// StartHint ends the API's warning of a missing resolver.
-const StartHint = ": run `systemctl start mknetd-names`, or `mknetd names`, as root"
-
-// ControlSocket returns the path of the resolver's socket, which lies beside mknetd's.
-func ControlSocket(daemonSocket string) string { return daemonSocket + ".names" }
-
 func call(control string, request byte, limit time.Duration) (*net.UnixConn, error) {
 	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: control})
 	if err != nil {

@@ -24,7 +24,7 @@ const (
 // Monitor is mknetd's view of the resolver.
 type Monitor struct {
 	Pins    string // datapath.Config.Dir
-	Control string // see ControlSocket
+	Control string // see config.ResolverSocket
 }
 
 // Collect exports the resolver's metrics.

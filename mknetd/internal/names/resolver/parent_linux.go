@@ -48,7 +48,7 @@ type Settings struct {
 type Config struct {
 	Settings
 	Pins    string // datapath.Config.Dir
-	Control string // see ControlSocket
+	Control string // see config.ResolverSocket
 	Origin  Origin
 	Log     *slog.Logger
 	Ready   func() // queries are no longer lost
