@@ -13,7 +13,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/mknetd/internal/flows/flowlog"
 	"mknet/mknetd/internal/flows/suggest"
 	"mknet/mknetd/internal/flows/summary"
 	specapi "mknet/spec/api"
@@ -175,7 +174,7 @@ func (p *Program) summarizeFlows(ctx context.Context, c *client.Client, req spec
 }
 
 func deniedPrivate(f specapi.Flow) bool {
-	return f.Private && f.Name != "" && f.Verdict == specapi.FlowDenied && f.Rule != flowlog.FirewallRule && !deniedByACL(f)
+	return f.Private && f.Name != "" && f.Verdict == specapi.FlowDenied && f.Rule != summary.FirewallRule && !deniedByACL(f)
 }
 
 func deniedByACL(f specapi.Flow) bool {

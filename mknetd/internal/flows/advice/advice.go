@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"mknet/mknetd/internal/flows/flowlog"
 	"mknet/mknetd/internal/flows/summary"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/api"
@@ -79,12 +78,12 @@ func (a *Adviser) Cure(l summary.Line) (allowlist.Need, bool) {
 		a.hint("%s is the proxy in %s. Do not allow it, because it leads to every site", who, a.Proxies[proxy].Variable)
 	case f.Verdict == api.FlowDenied && strings.HasPrefix(f.Rule, "NetworkACL/"):
 		a.hint("%s has denied %s, and --allow cannot overrule a NetworkACL", textfile.Visible(f.Rule), who)
-	case f.Rule == flowlog.FirewallRule && a.Gateway.IsValid():
+	case f.Rule == summary.FirewallRule && a.Gateway.IsValid():
 		a.hint("the firewall closes %s to a child. For a server of this host, allow localhost:PORT and connect to the gateway", who)
-	case f.Rule == flowlog.FirewallRule:
+	case f.Rule == summary.FirewallRule:
 		a.hint("%s is this host or its metadata service, or a container of another network, which stay closed. "+
 			"For a server of this host, allow localhost:PORT and connect to localhost", who)
-	case f.Rule == flowlog.ScanRule:
+	case f.Rule == summary.ScanRule:
 		a.hint("%s is allowed, but the command has sent to too many addresses of this network that no machine has", who)
 	case f.Note == api.FlowOtherAddress:
 		a.hint("%s is allowed only at the addresses that the command gets from DNS, and %s is none of them", who, f.Peer)

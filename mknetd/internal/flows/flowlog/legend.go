@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"mknet/mknetd/internal/flows/summary"
 	"mknet/mknetd/internal/kernel/datapath/flowring"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/kubepod"
@@ -25,12 +26,6 @@ type legend struct {
 
 // legends are by a hash of their text, so that the next mknetd finds the same numbers.
 type legends map[uint32]*legend
-
-// FirewallRule is the rule of a flow to the host or the metadata service that no policy can allow.
-const FirewallRule = "firewall"
-
-// ScanRule is the rule of an allowed flow that was dropped for its sender's share of neighbours.
-const ScanRule = "neighbour-share"
 
 var tierNames = [policy.Tiers]string{"NetworkACL", "SecurityGroup", "ClusterNetworkPolicy(Admin)", "NetworkPolicy", "ClusterNetworkPolicy(Baseline)"}
 
@@ -104,10 +99,10 @@ func (all legends) entry(r *flowring.Record) string {
 // rule names the rule that decided.
 func (all legends) rule(r *flowring.Record) string {
 	if r.Reason == flowring.Firewall {
-		return FirewallRule
+		return summary.FirewallRule
 	}
 	if r.Reason == flowring.Scan {
-		return ScanRule
+		return summary.ScanRule
 	}
 	tier, ok := r.Reason.Tier()
 	if !ok {

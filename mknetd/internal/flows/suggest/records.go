@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"mknet/mknetd/internal/flows/advice"
-	"mknet/mknetd/internal/flows/flowlog"
 	"mknet/mknetd/internal/flows/summary"
 	"mknet/spec/api"
 	"mknet/spec/policy"
@@ -138,7 +137,7 @@ func (r *reader) allow(l summary.Line) bool {
 	f := l.Flow
 	switch {
 	// In the middle of a connection, its direction is unknown.
-	case f.Verdict != api.FlowAllowed && !r.WithDenied, f.Note == api.FlowMidstream, f.Rule == flowlog.FirewallRule:
+	case f.Verdict != api.FlowAllowed && !r.WithDenied, f.Note == api.FlowMidstream, f.Rule == summary.FirewallRule:
 		return false
 	case f.Verdict != api.FlowAllowed && f.Direction == policy.Egress.String():
 		return r.cure(l)

@@ -9,6 +9,12 @@ import (
 	"mknet/spec/api"
 )
 
+// FirewallRule is the rule of a flow to the host or the metadata service that no policy can allow.
+const FirewallRule = "firewall"
+
+// ScanRule is the rule of an allowed flow that was dropped for its sender's share of neighbours.
+const ScanRule = "neighbour-share"
+
 const (
 	// nextQueryTime is how long a program may take to try the next search domain after a denial.
 	nextQueryTime = 250 * time.Millisecond
