@@ -2,8 +2,12 @@ package preset
 
 import (
 	"fmt"
+	"math"
+	"math/rand/v2"
 	"strings"
 	"testing"
+
+	"k8s.io/apimachinery/pkg/api/resource"
 )
 
 func TestParseMemory(t *testing.T) {
@@ -31,6 +35,43 @@ func TestParseMemory(t *testing.T) {
 		for _, text := range texts {
 			if got, err := parseMemory(text, hostMiB); !strings.Contains(fmt.Sprint(err), want) {
 				t.Errorf("%q: got %d and %v, want %q", text, got, err, want)
+			}
+		}
+	}
+}
+
+func TestSizesAreThoseOfKubernetes(t *testing.T) {
+	const hostMiB = 64 << 20 // above 90 TiB, Kubernetes rounds whole numbers too
+	numbers := []string{strings.Repeat("9", 400), strings.Repeat("9", 400) + ".9", "192." + strings.Repeat("0", 400) + "1"}
+	for i := range 2048 {
+		numbers = append(numbers, fmt.Sprint(i), fmt.Sprintf("%d.0", i), fmt.Sprintf("%.4f", float64(i)/16))
+	}
+	random := rand.New(rand.NewPCG(1, 2))
+	digits := func(count int) (text string) {
+		alphabet := []string{"0123456789", "0000000001", "9999999990"}[random.IntN(3)]
+		for range count {
+			text += string(alphabet[random.IntN(len(alphabet))])
+		}
+		return text
+	}
+	for range 10000 {
+		numbers = append(numbers, digits(1+random.IntN(22)), digits(random.IntN(8))+"."+digits(1+random.IntN(25)))
+	}
+	for _, number := range numbers {
+		for _, unit := range []string{"K", "M", "G", "T"} {
+			quantity, err := resource.ParseQuantity(number + unit + "i")
+			if err != nil {
+				t.Fatalf("%s%s: %v", number, unit, err)
+			}
+			mib := math.Ceil(quantity.AsApproximateFloat64() / (1 << 20))
+			want := fmt.Sprintf("%.0f <nil>", mib)
+			if mib < minMemoryMiB {
+				want = "0 a child needs at least"
+			} else if mib > hostMiB {
+				want = "0 this host has only"
+			}
+			if got := fmt.Sprint(parseMemory(number+unit, hostMiB)); !strings.HasPrefix(got, want) {
+				t.Fatalf("%s%s: got %q, want %q", number, unit, got, want)
 			}
 		}
 	}
