@@ -164,6 +164,15 @@ linters:
         cluster:
           files: ["**/mknetd/internal/cluster/**", "!$test"]
           deny: [{pkg: github.com/vishvananda, desc: kernel/tunnel makes the links and routes of a node}]
+        # depguard sees only direct imports, so it also guards cluster, which passes Kubernetes on.
+        kubernetes:
+          files: ["$all", "!**/mknetd/internal/{cluster,daemon,cli}/**", "!**/tests/**", "!$test"]
+          list-mode: lax
+          allow: [k8s.io/client-go/util/workqueue] # it needs neither the client nor the object types
+          deny:
+            - {pkg: k8s.io/, desc: only cluster knows Kubernetes; take a function from cli or daemon}
+            - {pkg: sigs.k8s.io/network-policy-api, desc: only cluster knows Kubernetes}
+            - {pkg: mknet/mknetd/internal/cluster, desc: only cli and daemon import cluster}
         run:
           files: ["**/mknetd/internal/**", "!**/mknetd/internal/{cli,run}/**", "!$test"]
           deny:
@@ -188,6 +197,7 @@ linters:
             - {pkg: mknet/mknetd/internal/doctor, desc: a job needs none of the daemon's callers}
             - {pkg: mknet/mknetd/internal/cluster, desc: a job needs none of the daemon's callers}
             - {pkg: mknet/mknetd/internal/containers, desc: a job needs none of the daemon's callers}
+            - {pkg: k8s.io/, desc: a job needs no Kubernetes}
         policy:
           files: ["**/mknetd/internal/policy/**", "!$test"]
           deny: [{pkg: mknet/mknetd/internal/flows, desc: flows imports policy and not the other way}]
