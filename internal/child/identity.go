@@ -12,6 +12,7 @@ import (
 
 	"mknet/internal/child/childboot"
 	"mknet/internal/child/preset"
+	"mknet/internal/linux/unixfd"
 	"mknet/spec/endpoint"
 	"mknet/spec/pump"
 )
@@ -57,27 +58,13 @@ func newIdentity(name string, agent Agent, takesJob bool) (identity, error) {
 }
 
 func newTokenDir(token pump.Token) (*os.File, error) {
-	tmpfs, err := unix.Fsopen("tmpfs", unix.FSOPEN_CLOEXEC)
-	if err != nil {
-		return nil, os.NewSyscallError("fsopen", err)
-	}
-	defer unix.Close(tmpfs)
 	// The shim reads bytes from the child, so it gets little room.
-	err = errors.Join(
-		unix.FsconfigSetString(tmpfs, "mode", "0700"),
-		unix.FsconfigSetString(tmpfs, "size", "1m"),
-		unix.FsconfigSetString(tmpfs, "nr_inodes", "64"),
-		unix.FsconfigCreate(tmpfs),
-	)
+	options := map[string]string{"mode": "0700", "size": "1m", "nr_inodes": "64"}
+	dir, err := unixfd.NewMount("tmpfs", options, unix.MOUNT_ATTR_NOEXEC|unix.MOUNT_ATTR_NODEV)
 	if err != nil {
-		return nil, os.NewSyscallError("fsconfig", err)
+		return nil, err
 	}
-	root, err := unix.Fsmount(tmpfs, unix.FSMOUNT_CLOEXEC, unix.MOUNT_ATTR_NOEXEC|unix.MOUNT_ATTR_NODEV)
-	if err != nil {
-		return nil, os.NewSyscallError("fsmount", err)
-	}
-	dir := os.NewFile(uintptr(root), "token directory")
-	if err := os.WriteFile(fmt.Sprintf("/proc/self/fd/%d/%s", root, tokenName), token[:], 0o400); err != nil {
+	if err := os.WriteFile(fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), tokenName), token[:], 0o400); err != nil {
 		return nil, errors.Join(err, dir.Close())
 	}
 	return dir, nil

@@ -12,6 +12,7 @@ import (
 
 	"mknet/internal/child/terminal"
 	"mknet/internal/job"
+	"mknet/internal/linux/unixfd"
 )
 
 // Job is a command that we send to the child.
@@ -67,12 +68,10 @@ func (j *Job) RefusedPorts() []uint16 {
 
 // linkToShims makes the socket by which each shim of a boot reaches host. So a job outlives its shim.
 func linkToShims(host *job.Host) (forShims *os.File, stop func(), _ error) {
-	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	forShims, ours, err := unixfd.SocketPair(unix.SOCK_SEQPACKET, "job")
 	if err != nil {
 		return nil, nil, os.NewSyscallError("socketpair", err)
 	}
-	forShims = os.NewFile(uintptr(pair[0]), "job")
-	ours := os.NewFile(uintptr(pair[1]), "job")
 	defer ours.Close()
 	conn, err := net.FileConn(ours)
 	if err != nil {

@@ -26,6 +26,7 @@ import (
 	"mknet/internal/job/shutdown"
 	"mknet/internal/job/workload"
 	"mknet/internal/linux/netns"
+	"mknet/internal/linux/unixfd"
 )
 
 // InitName is argv[0] of the first process, which must call Init.
@@ -88,11 +89,7 @@ func New(stdout *os.File, inherited map[int]*os.File, request *shutdown.Request)
 }
 
 func controlPair() (outer, inner *os.File, _ error) {
-	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return nil, nil, err
-	}
-	return os.NewFile(uintptr(pair[0]), "control"), os.NewFile(uintptr(pair[1]), "control"), nil
+	return unixfd.SocketPair(unix.SOCK_STREAM, "control")
 }
 
 // initCommand returns the first process, without its standard streams.

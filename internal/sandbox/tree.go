@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/unixfd"
 	"mknet/internal/sandbox/fspath"
 )
 
@@ -52,29 +53,8 @@ func cloneOpened(handle *os.File, flags uint) (*os.File, error) {
 
 // newTree makes a file system. An option without a value is a flag.
 func newTree(kind string, options map[string]string) (*os.File, error) {
-	system, err := unix.Fsopen(kind, unix.FSOPEN_CLOEXEC)
-	if err != nil {
-		return nil, err
-	}
-	defer unix.Close(system)
-	for key, value := range options {
-		if value == "" {
-			err = unix.FsconfigSetFlag(system, key)
-		} else {
-			err = unix.FsconfigSetString(system, key, value)
-		}
-		if err != nil {
-			return nil, err
-		}
-	}
-	if err := unix.FsconfigCreate(system); err != nil {
-		return nil, err
-	}
-	root, err := unix.Fsmount(system, unix.FSMOUNT_CLOEXEC, unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NODEV)
-	if err != nil {
-		return nil, err
-	}
-	return os.NewFile(uintptr(root), kind), nil
+	tree, err := unixfd.NewMount(kind, options, unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NODEV)
+	return tree, errors.Unwrap(err) // the callers name the step
 }
 
 // attach mounts a tree. It takes ownership of tree, also on error.

@@ -10,12 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"mknet/internal/child/probe"
+	"mknet/internal/linux/unixfd"
 	"mknet/internal/text/cure"
 	"mknet/spec/client"
-	"mknet/spec/fdpass"
 	"mknet/spec/version"
 )
 
@@ -98,10 +96,6 @@ func serverPID(socket string) (pid int, err error) {
 		return 0, err
 	}
 	defer conn.Close()
-	err = fdpass.Control(conn.(*net.UnixConn), func(fd int) error {
-		peer, err := unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
-		pid = int(peer.Pid)
-		return err
-	})
-	return pid, err
+	peer, err := unixfd.Peer(conn.(*net.UnixConn))
+	return int(peer.Pid), err
 }

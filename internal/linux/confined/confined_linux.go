@@ -6,12 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"syscall"
 	"time"
 
 	"github.com/landlock-lsm/go-landlock/landlock"
 	"golang.org/x/sys/unix"
+
+	"mknet/internal/linux/unixfd"
 )
 
 const user = 65534 // nobody
@@ -27,19 +28,18 @@ type Worker struct {
 
 // Start runs this program with name as argv[0]. The worker must call Enter.
 func Start(name string, env []string, descriptors ...int) (*Worker, error) {
-	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	ours, theirs, err := unixfd.SocketPair(unix.SOCK_STREAM, name)
 	if err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
-	ours := os.NewFile(uintptr(pair[0]), name)
 	defer ours.Close()
-	defer unix.Close(pair[1])
+	defer theirs.Close()
 	conn, err := net.FileConn(ours)
 	if err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
-	var files []uintptr
-	for _, fd := range append([]int{pair[1], pair[1], unix.Stderr}, descriptors...) {
+	files := []uintptr{theirs.Fd(), theirs.Fd(), uintptr(unix.Stderr)}
+	for _, fd := range descriptors {
 		files = append(files, uintptr(fd))
 	}
 	// This path is the running build, even after an upgrade has replaced the file.

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/unixfd"
 	"mknet/spec/fdpass"
 )
 
@@ -66,17 +67,6 @@ func openSysctl(path string) (fd int, err error) {
 
 // mountProc returns a procfs that has no path, and ends with its descriptor.
 func mountProc() (*os.File, error) {
-	config, err := unix.Fsopen("proc", unix.FSOPEN_CLOEXEC)
-	if err != nil {
-		return nil, err
-	}
-	defer unix.Close(config)
-	if err := unix.FsconfigCreate(config); err != nil {
-		return nil, err
-	}
-	fd, err := unix.Fsmount(config, unix.FSMOUNT_CLOEXEC, unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NODEV|unix.MOUNT_ATTR_NOEXEC)
-	if err != nil {
-		return nil, err
-	}
-	return os.NewFile(uintptr(fd), "proc"), nil
+	proc, err := unixfd.NewMount("proc", nil, unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NODEV|unix.MOUNT_ATTR_NOEXEC)
+	return proc, errors.Unwrap(err)
 }

@@ -12,6 +12,8 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/internal/linux/unixfd"
 )
 
 // Role says how much of the system belongs to the caller.
@@ -144,20 +146,12 @@ func InMemory(path string) bool {
 // OpenInPrivateProc opens a file of a proc file system that is mounted nowhere. So it needs no
 // /proc, and the open file does not keep an init script from unmounting /proc.
 func OpenInPrivateProc(name string, flags int) (*os.File, error) {
-	config, err := unix.Fsopen("proc", unix.FSOPEN_CLOEXEC)
+	proc, err := unixfd.NewMount("proc", nil, 0)
 	if err != nil {
-		return nil, fmt.Errorf("mount proc: %w", err)
+		return nil, fmt.Errorf("mount proc: %w", errors.Unwrap(err))
 	}
-	defer unix.Close(config)
-	if err := unix.FsconfigCreate(config); err != nil {
-		return nil, fmt.Errorf("mount proc: %w", err)
-	}
-	proc, err := unix.Fsmount(config, unix.FSMOUNT_CLOEXEC, 0)
-	if err != nil {
-		return nil, fmt.Errorf("mount proc: %w", err)
-	}
-	defer unix.Close(proc)
-	fd, err := unix.Openat(proc, name, flags|unix.O_CLOEXEC, 0)
+	defer proc.Close()
+	fd, err := unix.Openat(int(proc.Fd()), name, flags|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, fmt.Errorf("open /proc/%s: %w", name, err)
 	}

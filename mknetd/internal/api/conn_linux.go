@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/unixfd"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/fdpass"
@@ -108,14 +109,16 @@ func (c *passConn) Close() error {
 // it is in the group gid (below 0: none). The PID is 0 if the process has ended, or is
 // in a PID namespace that we cannot see.
 func identify(c *net.UnixConn, gid int) (caller endpoint.Process, ok bool, err error) {
-	pid, pidfd, named := 0, -1, false // named: user or main group has access
-	err = fdpass.Control(c, func(fd int) error {
-		cred, err := unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
-		if err != nil {
-			return os.NewSyscallError("SO_PEERCRED", err)
-		}
-		pid, caller.UID = int(cred.Pid), cred.Uid
-		named = cred.Uid == 0 || int(cred.Uid) == os.Geteuid() || gid >= 0 && int(cred.Gid) == gid
+	peer, err := unixfd.Peer(c)
+	if err != nil {
+		return caller, false, os.NewSyscallError("SO_PEERCRED", err)
+	}
+	pid := int(peer.Pid)
+	caller.UID = peer.Uid
+	// named is true if the user or the main group has access.
+	named := peer.Uid == 0 || int(peer.Uid) == os.Geteuid() || gid >= 0 && int(peer.Gid) == gid
+	pidfd := -1
+	err = fdpass.Control(c, func(fd int) (err error) {
 		// If the pidfd is still alive after we have read /proc, no other process has
 		// reused the PID. Linux before 6.5 has no pidfd here.
 		if pidfd, err = unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PEERPIDFD); err != nil {

@@ -11,9 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
-	"mknet/spec/fdpass"
+	"mknet/internal/linux/unixfd"
 )
 
 const usualExecRoot = "/run/docker"
@@ -75,14 +73,8 @@ func listenerOf(socket string) (pid int, _ error) {
 		return 0, err
 	}
 	defer conn.Close()
-	err = fdpass.Control(conn.(*net.UnixConn), func(fd int) error {
-		peer, err := unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
-		if err == nil {
-			pid = int(peer.Pid)
-		}
-		return err
-	})
-	return pid, err
+	peer, err := unixfd.Peer(conn.(*net.UnixConn))
+	return int(peer.Pid), err
 }
 
 // boolFlag returns the last value of a flag, or else the given one. Such a flag takes a value only after "=".

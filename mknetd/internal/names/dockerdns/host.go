@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/linux/hostdns"
+	"mknet/internal/linux/unixfd"
 )
 
 // A container cannot reach a DNS server on the host's loopback. If the host has no other, the worker shows
@@ -58,19 +59,18 @@ func readFrames(conn net.Conn, use func(number uint32, kind byte, message []byte
 	}
 }
 
-// framePair returns mknetd's end, and a descriptor for the worker.
-func framePair() (net.Conn, int, error) {
-	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+// framePair returns mknetd's end, and a file for the worker.
+func framePair() (net.Conn, *os.File, error) {
+	ours, theirs, err := unixfd.SocketPair(unix.SOCK_SEQPACKET, WorkerName)
 	if err != nil {
-		return nil, 0, err
+		return nil, nil, err
 	}
-	file := os.NewFile(uintptr(pair[0]), WorkerName)
-	defer file.Close()
-	conn, err := net.FileConn(file)
+	defer ours.Close()
+	conn, err := net.FileConn(ours)
 	if err != nil {
-		return nil, 0, errors.Join(err, unix.Close(pair[1]))
+		return nil, nil, errors.Join(err, theirs.Close())
 	}
-	return conn, pair[1], nil
+	return conn, theirs, nil
 }
 
 // SetWay sets the function that decides about each query.

@@ -178,12 +178,12 @@ func (r *Relay) runWorker(ctx context.Context) error {
 	err = fdpass.Control(r.sockets[0], func(udp int) error {
 		return fdpass.Control(r.sockets[1], func(tcp int) error {
 			return r.ns.Do(func() (err error) {
-				worker, err = confined.Start(WorkerName, env, udp, tcp, theirs)
+				worker, err = confined.Start(WorkerName, env, udp, tcp, int(theirs.Fd()))
 				return err
 			})
 		})
 	})
-	_ = unix.Close(theirs) // the worker has its own
+	_ = theirs.Close() // the worker has its own
 	if err != nil {
 		return err
 	}

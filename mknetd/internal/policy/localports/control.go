@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/unixfd"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
-	"mknet/spec/fdpass"
 )
 
 // A call has three messages of JSON: the job's greeting, a request, and a Reply. A stopped job
@@ -51,11 +51,7 @@ func Address(g endpoint.Generation) *net.UnixAddr {
 
 // IsOwnUser admits only root, because both mknetd and the job run as root.
 func IsOwnUser(conn *net.UnixConn) bool {
-	var peer *unix.Ucred
-	err := fdpass.Control(conn, func(fd int) (err error) {
-		peer, err = unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
-		return err
-	})
+	peer, err := unixfd.Peer(conn)
 	return err == nil && int(peer.Uid) == os.Geteuid()
 }
 

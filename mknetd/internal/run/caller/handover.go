@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/job/exitstatus"
+	"mknet/internal/linux/unixfd"
 	"mknet/internal/sandbox"
 	"mknet/internal/text/lazyre"
 	"mknet/spec/fdpass"
@@ -99,7 +100,7 @@ func Fetch(name string, forward func(syscall.Signal)) (*Caller, error) {
 }
 
 func receive(conn *net.UnixConn, messages *gob.Decoder) (*Caller, error) {
-	peer, err := peerOf(conn)
+	peer, err := unixfd.Peer(conn)
 	if err != nil {
 		return nil, err
 	}
@@ -162,17 +163,6 @@ func (c *Caller) receiveFiles(conn *net.UnixConn) error {
 			c.Files[number] = file
 		}
 	}
-}
-
-func peerOf(conn *net.UnixConn) (peer *unix.Ucred, err error) {
-	raw, err := conn.SyscallConn()
-	if err != nil {
-		return nil, err
-	}
-	closed := raw.Control(func(fd uintptr) {
-		peer, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
-	})
-	return peer, errors.Join(closed, err)
 }
 
 var groupsLine = lazyre.New(`(?m)^Groups:.*`)

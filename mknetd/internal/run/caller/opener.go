@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/unixfd"
 	"mknet/spec/fdpass"
 )
 
@@ -23,12 +24,9 @@ type remoteOpener struct {
 
 const numberBytes = 4
 
-func openerPair() (client, server *os.File, _ error) {
-	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return nil, nil, os.NewSyscallError("socketpair", err)
-	}
-	return os.NewFile(uintptr(pair[0]), "opener"), os.NewFile(uintptr(pair[1]), "opener"), nil
+func openerPair() (client, server *os.File, err error) {
+	client, server, err = unixfd.SocketPair(unix.SOCK_SEQPACKET, "opener")
+	return client, server, os.NewSyscallError("socketpair", err)
 }
 
 // newRemoteOpener takes ownership of socket, also on error.

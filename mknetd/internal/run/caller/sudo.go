@@ -21,6 +21,7 @@ import (
 	"mknet/internal/job/exitstatus"
 	"mknet/internal/job/shutdown"
 	"mknet/internal/job/workload"
+	"mknet/internal/linux/unixfd"
 	"mknet/internal/sandbox"
 )
 
@@ -223,7 +224,7 @@ func acceptRoot(listener *net.UnixListener, connected chan<- *net.UnixConn) {
 		if err != nil {
 			return
 		}
-		if peer, err := peerOf(conn); err == nil && peer.Uid == 0 {
+		if peer, err := unixfd.Peer(conn); err == nil && peer.Uid == 0 {
 			connected <- conn
 			return
 		}
