@@ -18,7 +18,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mk-cni/internal/cache"
-	"mknet/mk-cni/internal/version"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
@@ -26,7 +25,7 @@ import (
 
 // Each CNI version has its own result.
 func TestResultOfEachVersion(t *testing.T) {
-	for _, v := range version.Supported {
+	for _, v := range supportedVersions {
 		t.Run(v, func(t *testing.T) {
 			l := newLab(t)
 			l.daemon.generation = endpoint.Generation{0xab, 0xcd, 15: 1}

@@ -7,14 +7,13 @@ import (
 	"slices"
 	"testing"
 
-	"mknet/mk-cni/internal/version"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 )
 
 func TestCheckInEachVersion(t *testing.T) {
-	for _, v := range version.Supported[1:] { // CHECK came with 0.4.0
+	for _, v := range supportedVersions[1:] { // CHECK came with 0.4.0
 		l := newLab(t)
 		in := l.add()
 		in.version = v

@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"mknet/mk-cni/internal/version"
 	"mknet/spec/api"
 	"mknet/spec/delqueue"
 	"mknet/spec/endpoint"
@@ -368,7 +367,7 @@ func TestDelIsLenient(t *testing.T) {
 	for _, prev := range []string{"null", "{}", "[]", `"x"`, `{"ips":[null],"interfaces":[null]}`, `{"cniVersion":7}`} {
 		l.ok(invocation{verb: "DEL", netns: l.ns.Path(), args: "FOO=BAR;;=", members: `"sokcet":1,"mtu":"x","mode":[],"runtimeConfig":{"mac":"zz"},"prevResult":` + prev})
 	}
-	for _, v := range version.Supported {
+	for _, v := range supportedVersions {
 		l.ok(invocation{verb: "DEL", version: v})
 	}
 	l.unchanged()

@@ -16,9 +16,8 @@ import (
 	cniversion "github.com/containernetworking/cni/pkg/version"
 
 	"mknet/mk-cni/internal/input"
-	"mknet/mk-cni/internal/version"
 	"mknet/spec/crash"
-	release "mknet/spec/version"
+	"mknet/spec/version"
 )
 
 var resultPrinted = crash.New("cni.result-printed")
@@ -36,10 +35,10 @@ CNI protocol versions supported: %v
 func Main() int {
 	switch os.Getenv("CNI_COMMAND") {
 	case "":
-		_, _ = fmt.Fprintf(os.Stderr, usage, release.Version, version.Supported)
+		_, _ = fmt.Fprintf(os.Stderr, usage, version.Version, supportedVersions)
 		return 0 // as the library's plugins do
 	case "VERSION":
-		return version.Answer()
+		return answerVersion()
 	}
 	return handle(dial)
 }
@@ -134,11 +133,11 @@ func (c *call) dispatch() *types.Error {
 		Del:    verb("DEL", c.del),
 		GC:     verb("GC", c.gc),
 		Status: verb("STATUS", c.status),
-	}, cniversion.PluginSupports(version.Supported...), "")
+	}, cniversion.PluginSupports(supportedVersions...), "")
 }
 
 func (c *call) fail(e *types.Error) int {
-	c.print(errorDocument(version.OfInput(c.stdin), e))
+	c.print(errorDocument(versionOfInput(c.stdin), e))
 	return 1
 }
 

@@ -15,7 +15,6 @@ import (
 
 	"mknet/internal/cniconfig"
 	"mknet/mk-cni/internal/input"
-	"mknet/mk-cni/internal/version"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
@@ -63,7 +62,8 @@ func TestVersionUsesTheVersionOfTheInput(t *testing.T) {
 			CNIVersion        string   `json:"cniVersion"`
 			SupportedVersions []string `json:"supportedVersions"`
 		}
-		if err := json.Unmarshal([]byte(out.stdout), &doc); err != nil || doc.CNIVersion != want || !slices.Equal(doc.SupportedVersions, version.Supported) {
+		if err := json.Unmarshal([]byte(out.stdout), &doc); err != nil || doc.CNIVersion != want ||
+			!slices.Equal(doc.SupportedVersions, supportedVersions) {
 			t.Errorf("VERSION with %.40q = %+v, %v; want cniVersion %s", stdin, doc, err, want)
 		}
 		if out.stderr != "" {
