@@ -6,7 +6,6 @@ import (
 
 	"mknet/internal/link/offline"
 	"mknet/shim/internal/carrier"
-	"mknet/shim/internal/events"
 	"mknet/shim/mkshim"
 	"mknet/spec/api"
 	"mknet/spec/pump"
@@ -15,13 +14,13 @@ import (
 // watcher keeps the last status of run, and prints each one with --events.
 type watcher struct {
 	last    mkshim.Status
-	printer *events.Printer // nil without --events
+	printer *eventPrinter // nil without --events
 }
 
 func newWatcher(o options) *watcher {
 	w := &watcher{last: mkshim.Status{Sandbox: o.sandbox, Agent: o.agent}}
 	if o.events {
-		w.printer = events.NewPrinter(os.Stdout)
+		w.printer = newEventPrinter(os.Stdout)
 	}
 	return w
 }
