@@ -18,7 +18,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/child/childboot"
-	"mknet/mk-agent/internal/archive"
 	"mknet/mk-agent/internal/cmdline"
 	"mknet/mk-agent/internal/identity"
 	"mknet/mk-agent/internal/machine"
@@ -58,7 +57,7 @@ func boot(kernelArgs []string) (args []string, err error) {
 	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
 	defer stop()
 	initramfs := mounts.InMemory("/")
-	archiveErr := archive.Check()
+	archiveErr := checkArchives()
 	mountErr := errors.Join(mounts.MakeRoom(machine.Role()), mounts.Kernel(machine.Role()))
 	machine.OpenConsole()
 	warn(log, mountErr)
@@ -140,7 +139,7 @@ func bootCommand(line cmdline.Line) ([]string, error) {
 
 // enterRoot switches to root, and takes the added files along. ownInit says that the root's init will run.
 func enterRoot(ctx context.Context, root *rootfs.Root, ownInit bool, log *slog.Logger) error {
-	added, err := archive.Added()
+	added, err := addedFiles()
 	if err != nil {
 		return err
 	}

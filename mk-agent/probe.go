@@ -6,7 +6,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"mknet/internal/child/probe"
-	"mknet/mk-agent/internal/probeserver"
 )
 
 // probeCommand returns the job of `mknetd child check`. It is no command for users. It sets status.
@@ -16,7 +15,7 @@ func probeCommand(status *int) *cobra.Command {
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			if err := probeserver.Serve(os.Stdin, os.Stdout); err != nil {
+			if err := serveProbe(os.Stdin, os.Stdout); err != nil {
 				return &coded{exitFailed, err}
 			}
 			*status = probe.ExitStatus

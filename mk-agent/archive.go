@@ -1,6 +1,4 @@
-// Package archive reads the marks that `mknetd child initrd` leaves in the initramfs.
-// Package childboot defines the files. It changes nothing.
-package archive
+package main
 
 import (
 	"bytes"
@@ -17,15 +15,15 @@ import (
 	"mknet/internal/child/childboot"
 )
 
-// Check returns an error of one line if the kernel has unpacked only a part of an archive. The first
+// checkArchives returns an error of one line if the kernel has unpacked only a part of an archive. The first
 // call must come while the initramfs is the root, and as full as the kernel has left it. Later calls
-// repeat its result.
-func Check() error { return checkOnce() }
+// repeat its result. Package childboot defines the marks that it reads.
+func checkArchives() error { return checkArchivesOnce() }
 
-var checkOnce = sync.OnceValue(func() error { return check(childboot.Archives, isFull("/")) })
+var checkArchivesOnce = sync.OnceValue(func() error { return checkArchivesIn(childboot.Archives, isFull("/")) })
 
-func check(dir string, full bool) error {
-	archives, err := list(dir)
+func checkArchivesIn(dir string, full bool) error {
+	archives, err := listArchives(dir)
 	if err != nil {
 		return err
 	}
@@ -47,8 +45,8 @@ func check(dir string, full bool) error {
 		"and give the child at least %d MiB of memory", memoryMiB)
 }
 
-// list returns the directory of each archive below dir.
-func list(dir string) ([]string, error) {
+// listArchives returns the directory of each archive below dir.
+func listArchives(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

@@ -1,4 +1,4 @@
-package archive
+package main
 
 import (
 	"errors"
@@ -12,10 +12,10 @@ import (
 	"mknet/mk-agent/internal/mounts"
 )
 
-// Added returns the files that the user has added to the archives, without the libraries and
+// addedFiles returns the files that the user has added to the archives, without the libraries and
 // interpreters that came with them. Call it while the initramfs is the root.
-func Added() ([]mounts.File, error) {
-	archives, err := list(childboot.Archives)
+func addedFiles() ([]mounts.File, error) {
+	archives, err := listArchives(childboot.Archives)
 	if err != nil {
 		return nil, err
 	}

@@ -1,5 +1,4 @@
-// Package probeserver is the child's end of package probe.
-package probeserver
+package main
 
 import (
 	"context"
@@ -19,11 +18,12 @@ import (
 	"mknet/spec/version"
 )
 
-// link is the interface that mk-shim names by default.
-const link = "mkn0"
+// probeLink is the interface that mk-shim names by default.
+const probeLink = "mkn0"
 
-// Serve answers the host's requests until they end. The echo servers last as long as the process.
-func Serve(requests io.Reader, replies io.Writer) error {
+// serveProbe is the child's end of package probe. It answers the host's requests until they end. The echo servers last
+// as long as the process.
+func serveProbe(requests io.Reader, replies io.Writer) error {
 	hello, err := describeChild()
 	if err != nil {
 		return err
@@ -51,7 +51,7 @@ func Serve(requests io.Reader, replies io.Writer) error {
 			return err
 		}
 		var reply probe.Reply
-		if err := perform(req, hello.Kernel); err != nil {
+		if err := performRequest(req, hello.Kernel); err != nil {
 			reply.Error = err.Error()
 		}
 		if err := out.Encode(reply); err != nil {
@@ -62,9 +62,9 @@ func Serve(requests io.Reader, replies io.Writer) error {
 }
 
 func describeChild() (probe.Hello, error) {
-	device, err := net.InterfaceByName(link)
+	device, err := net.InterfaceByName(probeLink)
 	if err != nil {
-		return probe.Hello{}, fmt.Errorf("the probe runs only in a child: %s: %w", link, err)
+		return probe.Hello{}, fmt.Errorf("the probe runs only in a child: %s: %w", probeLink, err)
 	}
 	ipv6Off, _ := procsys.Read("net/ipv6/conf/all/disable_ipv6") // a kernel without IPv6 has no such file
 	kernel, err := probe.RunningKernel()
@@ -100,10 +100,10 @@ func echoDatagrams(conn *net.UDPConn) {
 	}
 }
 
-func perform(req probe.Request, ours probe.Kernel) error {
+func performRequest(req probe.Request, ours probe.Kernel) error {
 	switch {
 	case req.Send != nil:
-		return send(*req.Send)
+		return sendDatagram(*req.Send)
 	case req.PowerOff == nil:
 		return errors.ErrUnsupported
 	case !ours.MayPowerOff(*req.PowerOff):
@@ -112,8 +112,8 @@ func perform(req probe.Request, ours probe.Kernel) error {
 	return os.NewSyscallError("reboot", unix.Reboot(unix.LINUX_REBOOT_CMD_POWER_OFF))
 }
 
-// send sends one datagram. IP_TRANSPARENT allows a foreign source address, in both families (ip(7)).
-func send(d probe.Datagram) error {
+// sendDatagram sends one datagram. IP_TRANSPARENT allows a foreign source address, in both families (ip(7)).
+func sendDatagram(d probe.Datagram) error {
 	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
 		var optionErr error
 		err := raw.Control(func(fd uintptr) {
@@ -122,8 +122,8 @@ func send(d probe.Datagram) error {
 		return errors.Join(err, optionErr)
 	}}
 	// The gateway of IPv6 is link-local. Other addresses ignore the zone.
-	from := netip.AddrPortFrom(d.From.WithZone(link), 0)
-	to := netip.AddrPortFrom(d.To.Addr().WithZone(link), d.To.Port())
+	from := netip.AddrPortFrom(d.From.WithZone(probeLink), 0)
+	to := netip.AddrPortFrom(d.To.Addr().WithZone(probeLink), d.To.Port())
 	conn, err := config.ListenPacket(context.Background(), "udp", from.String())
 	if err != nil {
 		return err

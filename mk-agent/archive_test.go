@@ -1,4 +1,4 @@
-package archive
+package main
 
 import (
 	"os"
@@ -47,7 +47,7 @@ func TestCheck(t *testing.T) {
 			full: true, want: "more, at least 200 MiB",
 		},
 	} {
-		err := check(writeFiles(t, c.files), c.full)
+		err := checkArchivesIn(writeFiles(t, c.files), c.full)
 		if (err == nil) != (c.want == "") || (err != nil && !strings.HasSuffix(err.Error(), c.want)) {
 			t.Errorf("%s: got %v, want %q", c.name, err, c.want)
 		}
