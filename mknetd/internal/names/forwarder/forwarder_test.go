@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"runtime/metrics"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -76,7 +75,7 @@ func TestLostQueryIsRepeated(t *testing.T) {
 
 func TestSlowQueryHoldsUpNoOther(t *testing.T) {
 	const count = 100
-	const slow = standingWorkers + 1
+	const slow = 5
 	for _, network := range []string{"udp", "tcp"} {
 		t.Run(network, func(t *testing.T) {
 			release := make(chan struct{})
@@ -111,24 +110,5 @@ func TestSlowQueryHoldsUpNoOther(t *testing.T) {
 				}
 			}
 		})
-	}
-}
-
-func goroutinesCreated() int {
-	sample := []metrics.Sample{{Name: "/sched/goroutines-created:goroutines"}}
-	metrics.Read(sample)
-	return int(sample[0].Value.Uint64())
-}
-
-func TestQuickQueryStartsNoGoroutine(t *testing.T) {
-	const count = 200
-	conn := connect(t, "udp", everyName)
-	before := goroutinesCreated()
-	for i := range count {
-		gets(t, conn, fmt.Sprint(i, ".test"), "192.0.2.1")
-	}
-	// The test's server starts one for each query, and the forwarder a few for each new socket.
-	if own := goroutinesCreated() - before - count; own >= count {
-		t.Errorf("%d queries have started %d goroutines", count, own)
 	}
 }

@@ -26,17 +26,7 @@ type udpServer struct {
 	socket  syscall.RawConn
 	queue   *queue
 	workers sync.WaitGroup
-	jobs    chan job // to a standing worker that is idle
 }
-
-// job is a query for the servers.
-type job struct {
-	datagram
-	query *query
-}
-
-// standingWorkers keep their stacks, which a new goroutine must grow for each query.
-const standingWorkers = 4
 
 // ServeUDP answers on a socket with IP_PKTINFO or IPV6_RECVPKTINFO, which other processes may
 // share. When ctx ends it reads no more queries, finishes the others, and returns.
@@ -45,10 +35,7 @@ func (f *Forwarder) ServeUDP(ctx context.Context, conn *net.UDPConn) error {
 	if err != nil {
 		return err
 	}
-	s := &udpServer{Forwarder: f, socket: socket, queue: newQueue(), jobs: make(chan job)}
-	for range standingWorkers {
-		s.workers.Go(s.work)
-	}
+	s := &udpServer{Forwarder: f, socket: socket, queue: newQueue()}
 	s.workers.Go(s.answer)
 	defer s.workers.Wait()
 	defer s.queue.close()
@@ -93,7 +80,6 @@ func (s *udpServer) send(d datagram, reply []byte) {
 
 // answer serves the queue until it is closed and empty.
 func (s *udpServer) answer() {
-	defer close(s.jobs)
 	for {
 		d, ok := s.queue.take()
 		if !ok {
@@ -105,23 +91,9 @@ func (s *udpServer) answer() {
 			continue
 		}
 		q.arrived = d.arrived
-		j := job{d, q}
-		select {
-		case s.jobs <- j:
-		default: // no query may wait for another one's server
-			s.workers.Go(func() { s.complete(j) })
-		}
+		// No query may wait for another one's server.
+		s.workers.Go(func() { s.finish(d, s.resolve(q, "udp", q.udpBytes)) })
 	}
-}
-
-func (s *udpServer) work() {
-	for j := range s.jobs {
-		s.complete(j)
-	}
-}
-
-func (s *udpServer) complete(j job) {
-	s.finish(j.datagram, s.resolve(j.query, "udp", j.query.udpBytes))
 }
 
 func (s *udpServer) finish(d datagram, reply []byte) {
