@@ -174,7 +174,8 @@ func (p *Program) summarizeFlows(ctx context.Context, c *client.Client, req spec
 }
 
 func deniedPrivate(f specapi.Flow) bool {
-	return f.Private && f.Name != "" && f.Verdict == specapi.FlowDenied && f.Rule != summary.FirewallRule && !deniedByACL(f)
+	denied := f.Verdict == specapi.FlowDenied && f.Rule != summary.FirewallRule && !deniedByACL(f)
+	return f.Private && f.Name != "" && denied
 }
 
 func deniedByACL(f specapi.Flow) bool {

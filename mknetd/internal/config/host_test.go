@@ -39,7 +39,8 @@ func TestCheckHostRefusesAStateDirThatServeCannotUse(t *testing.T) {
 		})
 	}
 	for _, dir := range []string{"/proc/mknet", "/sys/mknet/state"} {
-		if err := (Config{Socket: t.TempDir() + "/sock", StateDir: dir}).CheckHost(nil); err == nil || !strings.Contains(err.Error(), "only the kernel") {
+		err := Config{Socket: t.TempDir() + "/sock", StateDir: dir}.CheckHost(nil)
+		if err == nil || !strings.Contains(err.Error(), "only the kernel") {
 			t.Errorf("%s: got %v", dir, err)
 		}
 	}
