@@ -270,8 +270,8 @@ var protections = []protection{
 		{
 			name:   "mknetd obeys each user who connects",
 			file:   daemon + "api/conn_linux.go",
-			sound:  "named = cred.Uid == 0 ||",
-			faulty: "named = true ||",
+			sound:  "named := peer.Uid == 0 ||",
+			faulty: "named := true ||",
 			pkg:    daemon + "api",
 			test:   "TestPeers|TestLineFromStrangers",
 		},
