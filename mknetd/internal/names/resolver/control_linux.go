@@ -1,7 +1,6 @@
 package resolver
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"io"
@@ -23,7 +22,7 @@ const (
 	askCounts   = 'c'
 	askOrigin   = 'o'
 	askNothing  = 'n'
-	askToHold   = 'h' // the resolver hangs up only at its end; mknetd 0.8 asks for that
+	// Do not use 'h'. mknetd 0.8 sends it, and polls if the resolver hangs up.
 )
 
 const controlTime = 10 * time.Second
@@ -103,8 +102,6 @@ func receive(control string, request byte) ([]*os.File, error) {
 
 // serveControl answers until the listener is closed. Only root can connect.
 func (p *parent) serveControl(listener net.Listener) {
-	serving, stop := context.WithCancel(context.Background())
-	defer stop()
 	for {
 		conn, err := listener.Accept()
 		if errors.Is(err, net.ErrClosed) {
@@ -118,9 +115,6 @@ func (p *parent) serveControl(listener net.Listener) {
 			_, _ = io.ReadFull(conn, request[:]) // without one, there is no reply
 		}
 		switch request[0] {
-		case askToHold:
-			p.helpers.Go(func() { hold(serving, conn) })
-			continue
 		case askProblems:
 			p.status.refresh()
 			_ = json.NewEncoder(conn).Encode(p.status.problems()) // the caller sees the error
@@ -139,14 +133,5 @@ func (p *parent) serveControl(listener net.Listener) {
 			}
 		}
 		conn.Close()
-	}
-}
-
-// hold closes a connection when its peer hangs up, or ctx ends.
-func hold(ctx context.Context, conn net.Conn) {
-	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	if conn.SetDeadline(time.Time{}) == nil {
-		_, _ = conn.Read(make([]byte, 1)) // neither side writes
 	}
 }
