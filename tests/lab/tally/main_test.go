@@ -24,9 +24,9 @@ var stories = map[string]struct {
 }{
 	"passes":         {pass, `^✓  p \(1 passed, .*\n1 passed, 0 failed, 0 skipped\n$`, true},
 	"skips":          {needRoot, `^-  p .*SKIPPED 1: needs root\n0 passed, 0 failed, 1 skipped`, false},
-	"another target": {func(t *testing.T) { suite.Target(t, "sweep") }, `^\n0 passed, 0 failed, 0 skipped`, false},
+	"another target": {func(t *testing.T) { suite.Slow(t) }, `^\n0 passed, 0 failed, 0 skipped`, false},
 	"all parts are of another target": {
-		func(t *testing.T) { t.Run("a", func(t *testing.T) { suite.Target(t, "sweep") }) }, `^\n0 passed, 0 failed, 0 skipped`, false,
+		func(t *testing.T) { t.Run("a", func(t *testing.T) { suite.Slow(t) }) }, `^\n0 passed, 0 failed, 0 skipped`, false,
 	},
 	"a part skips": {func(t *testing.T) { t.Run("a", pass); t.Run("b", needRoot) }, `SKIPPED 1: needs root`, false},
 	"a part fails": {
