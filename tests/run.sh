@@ -44,4 +44,4 @@ sweep | faults) limit=1h ;; # each of their many cases has a time limit of its o
 esac
 
 TIMEFORMAT='%R s, with %U s of CPU time in programs and %S s in the kernel'
-time suite_test "$suite" "$@" "${packages[@]}"
+time suite_test "$suite" -exec "'$PWD/tests/lab/marked.sh'" "$@" "${packages[@]}"

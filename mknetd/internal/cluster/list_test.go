@@ -57,6 +57,7 @@ func TestDamagedListIsKeptAside(t *testing.T) {
 }
 
 func TestSecondNameSparesAForeignPlugin(t *testing.T) {
+	suite.Quick(t)
 	for _, want := range []string{"ours", "foreign"} {
 		image, host := t.TempDir(), t.TempDir()
 		err := replace(image+"/mk-cni", []byte("ours"), 0o755)

@@ -23,6 +23,7 @@ import (
 	"mknet/spec/privdir"
 	"mknet/tests/lab/kube"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 func nodeObject(name string, p tunnel.Node) *corev1.Node {
@@ -154,6 +155,7 @@ func TestNodeJoinsTheCluster(t *testing.T) {
 }
 
 func TestNodesThatCannotWork(t *testing.T) {
+	suite.Quick(t)
 	for _, c := range []struct {
 		self     tunnel.Node
 		direct   bool
@@ -173,6 +175,7 @@ func TestNodesThatCannotWork(t *testing.T) {
 }
 
 func TestRangesAtTheStart(t *testing.T) {
+	suite.Quick(t)
 	s := serve(t)
 	dir, err := privdir.Open(t.TempDir()+"/kubernetes", true)
 	netlab.Must(t, err)

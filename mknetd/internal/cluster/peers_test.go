@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"mknet/tests/lab/suite"
 )
 
 func prefixes(s string) (out []netip.Prefix) {
@@ -15,6 +17,7 @@ func prefixes(s string) (out []netip.Prefix) {
 }
 
 func TestMerge(t *testing.T) {
+	suite.Quick(t)
 	for _, test := range []struct{ name, ranges, want string }{
 		{"none", "", ""},
 		{"one", "10.244.1.0/24", "10.244.1.0/24"},

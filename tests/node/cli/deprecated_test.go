@@ -17,6 +17,7 @@ import (
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/process"
+	"mknet/tests/lab/suite"
 )
 
 const podPool = "pools: [{name: pods, prefix: 10.90.0.0/24}]"
@@ -81,6 +82,7 @@ func TestOldCommands(t *testing.T) {
 }
 
 func TestOldNamesAreHidden(t *testing.T) {
+	suite.Quick(t)
 	old := regexp.MustCompile(`(?m)^ +(version|inventory|events|explain|bind|state|--takeover|--firewall|--from|--bound) `)
 	for _, line := range []string{"mknetd", "mknetd serve", "mknetd trace", "mk-shim", "mk-shim run", "mk-agent"} {
 		words := strings.Fields(line + " --help")

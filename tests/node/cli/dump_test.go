@@ -12,6 +12,7 @@ import (
 	"mknet/spec/api"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 // Each map can be read, also after mknetd was killed.
@@ -126,6 +127,7 @@ func TestDumpFilters(t *testing.T) {
 
 // The plugin chooses the nodes, and passes the other arguments unchanged.
 func TestKubectlDump(t *testing.T) {
+	suite.Quick(t)
 	dir := t.TempDir()
 	const kubectl = `#!/bin/sh
 case $1/$2 in

@@ -7,9 +7,11 @@ import (
 	"testing"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 func TestKubectlFlows(t *testing.T) {
+	suite.Quick(t)
 	dir := t.TempDir()
 	const kubectl = `#!/bin/sh
 case $* in
@@ -39,6 +41,7 @@ esac`
 }
 
 func TestFlowsRefusesWrongFlags(t *testing.T) {
+	suite.Quick(t)
 	for args, want := range map[string]string{
 		"--suggest":          "name of an endpoint",
 		"vm --suggest -f":    "does not go with",

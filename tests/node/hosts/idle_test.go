@@ -60,7 +60,6 @@ func TestEmptyDaemonRests(t *testing.T) {
 
 // A write through mmap(2) causes no event of inotify.
 func TestWriteThroughMmapTakesEffect(t *testing.T) {
-	suite.Slow(t)
 	n := node.New(t)
 	n.Add(t, "first", netlab.New(t), "eth0")
 	await := func(server string) {

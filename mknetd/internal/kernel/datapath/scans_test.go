@@ -8,9 +8,11 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/tests/lab/suite"
 )
 
 func TestLongSearchesGetFewerPlaces(t *testing.T) {
+	suite.Quick(t)
 	for search, want := range map[time.Duration]int{time.Second: 512, 3 * time.Second: 512, 15 * time.Second: 102, time.Hour: 16} {
 		if _, places := largeNetworks([]links.Network{{Prefix: netip.MustParsePrefix("2001:db8::/64"), SearchTime: search}}, 1024); places != want {
 			t.Errorf("if a search takes %s, there are %d places, want %d", search, places, want)
@@ -19,6 +21,7 @@ func TestLongSearchesGetFewerPlaces(t *testing.T) {
 }
 
 func TestOnlyNetworksThatCanFillTheTableAreLimited(t *testing.T) {
+	suite.Quick(t)
 	for _, c := range []struct {
 		networks, large string
 		table, places   int

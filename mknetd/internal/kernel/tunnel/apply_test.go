@@ -5,9 +5,11 @@ import (
 	"testing"
 
 	"mknet/tests/lab/source"
+	"mknet/tests/lab/suite"
 )
 
 func TestEachPartOfAPlanIsAppliedAndShown(t *testing.T) {
+	suite.Quick(t)
 	apply := source.Read(t, "apply_linux.go")
 	goldenText := source.Read(t, "plan_test.go")
 	for field := range reflect.TypeFor[Plan]().Fields() {
