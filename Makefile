@@ -14,7 +14,7 @@ export GOFLAGS := $(call go_env,GOFLAGS) $(OWN_GOFLAGS)
 
 # These targets run their programs on this machine, so Go's settings for other projects must not apply.
 # The compiler trades memory for time. A plain GOGC would also change the programs under test.
-NATIVE := demo lint test integration race build-tests crash-short compat vm
+NATIVE := demo lint test integration race build-tests crash-short compat vm runtimes
 $(NATIVE): export GOFLAGS := $(OWN_GOFLAGS) "-toolexec=env GOGC=400 GOMEMLIMIT=1GiB"
 $(NATIVE): export GOOS := linux
 $(NATIVE): export GOARCH := $(call go_env,GOHOSTARCH)

@@ -7,7 +7,8 @@ gate=(lint lint-ci test integration race crash-short compat vm runtimes package)
 
 export MKNET_REQUIRE=all # a missing tool fails a test, instead of skipping it
 # These would let a target pass without all its tests, or with other programs.
-unset MAKEFLAGS TESTFLAGS ONLY MKNET_PROGRAMS MKNET_STORIES MKNET_HOARDERS CHURN "${!MKNET_CRASH_@}" "${!COMPAT_@}"
+unset MAKEFLAGS TESTFLAGS ONLY SUITE ENCRYPT FIRST KUBERNETES MKNET_PROGRAMS MKNET_STORIES MKNET_HOARDERS
+unset "${!MKNET_CRASH_@}" "${!COMPAT_@}"
 
 commit=$(git rev-parse HEAD)
 check_commit() {

@@ -3,6 +3,7 @@
 #
 # usage: soak.sh PART
 . "$(dirname "$0")/lab/rig.sh"
+status=0 # of a step after which its part goes on
 
 case $1 in
 sweep) # restarts mknetd for each failing netlink request, changed key and step of encryption; stops jobs in each way
@@ -37,13 +38,11 @@ fuzz) # runs each fuzz target for FUZZTIME
 	scripts/fuzz.sh "${FUZZTIME:-30s}"
 	;;
 faults) # plants faults that a test must notice, and bugs that `child check` must find; ONLY=TEXT picks faults
-	status=0
 	go run ./tests/slow/faults -only "${ONLY:-}" || status=$?
 	[ -n "${ONLY:-}" ] || tests/run.sh faults
-	exit $status
 	;;
 race-unit) # runs the tests beside all packages with the race detector
-	CGO_ENABLED=1 TEST_LIMIT=${TEST_LIMIT:-25m} tests/run.sh test,integration mk-cni mknetd spec internal -- -race
+	CGO_ENABLED=1 TEST_LIMIT=${TEST_LIMIT:-25m} tests/run.sh test,integration mk-cni mknetd mk-agent shim spec internal -- -race
 	;;
 race-node) # runs tests/node against programs with the race detector
 	tests/node/race.sh
@@ -57,11 +56,11 @@ callers | walk) # run real CNI callers, Docker and podman; walk plays random ope
 	;;
 clusters) # runs each part of `make kubernetes` that the gate lacks, and upstream's tests with encryption
 	parts=$(. tests/real/kubernetes/env.sh && echo "${all_parts/ smoke/}")
-	make kubernetes ONLY="$parts"
+	make kubernetes ONLY="$parts" || status=$?
 	make kubernetes ONLY=upstream ENCRYPT=require
 	;;
 fresh) # runs the README's first commands on a new Debian 12 and 13; tries the package without systemd
-	scripts/fresh.sh
+	scripts/fresh.sh || status=$?
 	make deb
 	SUITES=bookworm AS=root scripts/fresh.sh scripts/try-deb.sh
 	;;
@@ -70,3 +69,4 @@ fresh) # runs the README's first commands on a new Debian 12 and 13; tries the p
 	exit 2
 	;;
 esac
+exit $status

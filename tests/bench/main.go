@@ -125,7 +125,8 @@ func main() {
 	}
 	if slices.Contains([]string{"pump", "children", "job", "vm"}, name) {
 		netlab.Private(func() int {
-			if err := errors.Join(netlab.AddUplink(), internet.Settle()); err != nil {
+			// The tables say that QEMU emulates, and not each peer could use KVM.
+			if err := errors.Join(netlab.HideKVM(), netlab.AddUplink(), internet.Settle()); err != nil {
 				fmt.Fprintf(os.Stderr, "bench %s: %v\n", name, err)
 				return 1
 			}

@@ -14,7 +14,7 @@ import (
 type Job struct {
 	Name, Script, Want string
 
-	Short bool // CI runs it on a real kernel for each change
+	Short bool // `make vm` runs it on a real kernel
 	Sites bool // it needs https://example.org, with the repository /r.git and its authority in ca.pem
 	Slow  bool // its reader pauses for longer than each time limit of the agent
 }

@@ -7,7 +7,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const kvmDevice = "/dev/kvm"
+const (
+	kvmDevice   = "/dev/kvm"
+	kvmCreateVM = 0xae01 // linux/kvm.h
+)
 
 // HasKVM reports whether QEMU may use KVM. With KVM=no in the environment, it must emulate on each machine.
 func HasKVM() bool {
@@ -16,6 +19,11 @@ func HasKVM() bool {
 		return false
 	}
 	defer device.Close()
+	vm, err := unix.IoctlRetInt(int(device.Fd()), kvmCreateVM) // it fails if another hypervisor holds the CPU
+	if err != nil {
+		return false
+	}
+	defer unix.Close(vm)
 	return os.Getenv("KVM") != "no"
 }
 

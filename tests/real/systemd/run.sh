@@ -26,9 +26,9 @@ dnsmasq --conf-file=/dev/null --pid-file= --no-resolv --no-hosts --local=/test/ 
 # Software emulation on a busy machine is slow, so the boot gets time and skips needless work.
 options='root=/dev/vda rw console=ttyS0 quiet no_timer_check mitigations=off lsm=landlock systemd.default_timeout_start_sec=900'
 options+=' systemd.condition_needs_update=no systemd.getty_auto=no systemd.mask=e2scrub_reap.service'
-accelerator=tcg
-if has_kvm; then accelerator=kvm; fi
-qemu-system-x86_64 -accel $accelerator -smp 1 -m 2G -nodefaults -display none -serial "file:$image/console" \
+cpu=(-accel tcg)
+if has_kvm; then cpu=(-accel kvm -accel tcg); fi
+qemu-system-x86_64 "${cpu[@]}" -smp 1 -m 2G -nodefaults -display none -serial "file:$image/console" \
 	-kernel "$image/vmlinuz" -initrd "$image/initrd" -append "$options" \
 	-drive "file=$image/disk,format=raw,if=virtio,snapshot=on" -device virtio-rng-pci \
 	-nic tap,ifname=tap0,script=no,downscript=no,model=virtio-net-pci &

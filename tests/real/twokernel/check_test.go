@@ -10,7 +10,7 @@ const (
 	allPassed  = " passed, 0 failed, 0 not run"
 )
 
-// TestCheckOfThePreset is the case that CI runs for each change.
+// TestCheckOfThePreset is the case that runs on each kernel.
 func TestCheckOfThePreset(t *testing.T) {
 	h := privateHost(t)
 	h.startDaemon("mknetd")

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"mknet/tests/lab/netlab"
-	"mknet/tests/lab/suite"
 )
 
 // cases have no counterpart on the host. Their scripts are those of package jobs.
@@ -189,8 +188,8 @@ sh command 2> err; cat file`,
 }
 
 func TestJobsUnderAnEmulator(t *testing.T) {
-	suite.Root(t)
 	netlab.Must(t, netlab.HideKVM())
+	h := withJob(t, "run --child")
 	cases{
 		{
 			"one line says that the child is emulated",
@@ -205,7 +204,7 @@ cpu=$(job --print-command -- true | grep -o -e '-cpu [^ ]*' | tr -d "'")
 echo quit | qemu-system-x86_64 -accel tcg $cpu -S -nodefaults -display none -monitor stdio > /dev/null; echo $?`,
 			"x86-64-v3 (supported\n0",
 		},
-	}.play(t, withJob(t, "run --child"))
+	}.play(t, h)
 }
 
 // The command of an archive stays on the console.

@@ -119,5 +119,5 @@ jobs) job_table ;;
 child-workdays) workdays ;;
 kernels-child) children ${KERNELS:-6.12 newest} ;;
 kernels) hosts ${KERNELS:-6.1 6.12 newest minimal} ;;
-strict) strict ${KERNELS:-6.1 6.12} ;;
+strict) strict ${KERNELS:-6.1 6.12 newest} ;;
 esac

@@ -60,7 +60,7 @@ until [ -S "$work/socket" ]; do
 	sleep 0.05
 done
 cpu=(-accel tcg -cpu "$(cat "$(dirname "$0")/cpu.txt")")
-if has_kvm; then cpu=(-accel kvm -cpu host); fi
+if has_kvm; then cpu=(-accel kvm -accel tcg -cpu max); fi
 qemu-system-x86_64 "${cpu[@]}" -m 3G -nodefaults -display none -serial stdio -no-reboot \
 	-M memory-backend=memory -object memory-backend-memfd,id=memory,size=3G,share=on \
 	-chardev socket,id=files,path="$work/socket" -device vhost-user-fs-pci,chardev=files,tag=host \

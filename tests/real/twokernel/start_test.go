@@ -31,7 +31,7 @@ func pressCtrlC(h *host) {
 	h.wait(130, "--allow example.com")
 }
 
-// TestStartAChild is the case that CI runs for each change.
+// TestStartAChild is the case that runs on each kernel.
 func TestStartAChild(t *testing.T) {
 	h := privateHost(t)
 	h.serve("mknetd")

@@ -49,6 +49,7 @@ func TestTransfersWithOldAgent(t *testing.T) { testTransfers(t, ".", release08) 
 
 // testTransfers boots a child with a plain link, and one with a sealed link. The directories are below bin.
 func testTransfers(t *testing.T, shimDir, agentDir string) {
+	netlab.Must(t, netlab.HideKVM()) // a faster transfer may end before the link counts as busy
 	h := privateHost(t)
 	h.do("(" + transferServers + "\n)")
 	h.write("/etc/mknetd/config.yaml", "childPool6: fd00:30::/64")

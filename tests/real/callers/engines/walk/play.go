@@ -21,7 +21,7 @@ type Plan struct {
 	Wanted func(Fault) bool
 }
 
-// Short returns the walk for each change. It has each kind of step.
+// Short returns the walk of `make docker`. It has each kind of step.
 func Short(engine string) Plan {
 	seeds := map[string]uint64{"docker": 29, "podman": 28}
 	return Plan{Engine: engine, Seed: seeds[engine], Steps: 33}
