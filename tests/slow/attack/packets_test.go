@@ -233,10 +233,8 @@ func forgedPackets(t *testing.T, f netlab.Family) {
 					return nil
 				})
 				netlab.Flush(t)
-				effect := "nothing arrives"
 				if got := s.places(id); len(got) > 0 {
-					effect = fmt.Sprintf("arrives at %v", got)
-					t.Error(effect)
+					t.Errorf("arrives at %v", got)
 				}
 			})
 		}

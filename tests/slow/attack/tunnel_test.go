@@ -82,12 +82,10 @@ func segmentsOnlyThePayload(t *testing.T, from sender, uplink wire) {
 		}
 	}
 	check(t, send(map[netlab.Family]uint8{netlab.IPv4: outerIPv4, netlab.IPv6: outerIPv6}[from.family], 0, 8+vxlan, honest(append(make([]byte, 2900), "the end."...))))
-	effect := "addresses and ports stay"
 	arrived := uplink.until(t, from.family, "the end.")
 	for _, ip := range arrived {
 		if course(ip) != course(arrived[len(arrived)-1]) {
-			effect = "leaves as " + course(ip)
-			t.Error(effect)
+			t.Error("leaves as", course(ip))
 		}
 	}
 }

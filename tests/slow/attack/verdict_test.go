@@ -231,7 +231,6 @@ func TestVerdictIsFinal(t *testing.T) {
 				for _, o := range trick.make(p) {
 					_ = from.send(o) // the kernel refuses some
 				}
-				effect := "addresses and ports stay"
 				for _, ip := range control("after") {
 					got := dissect(ip)
 					later := got.fragment&0x1fff != 0
@@ -239,8 +238,7 @@ func TestVerdictIsFinal(t *testing.T) {
 						copy(got.transport, dissect(honest).transport[:2]) // the pump finishes odd checksums before the verdict: a new flow
 					}
 					if course(ip) != course(honest) && (!later || got.dst != p.dst) {
-						effect = "leaves as " + course(ip)
-						t.Error(effect)
+						t.Error("leaves as", course(ip))
 					}
 				}
 			})
