@@ -152,7 +152,7 @@ linters:
             - mknet/mknetd/internal/host
           deny: [{pkg: mknet/mknetd, desc: the engine and its peers know no caller and no old release}]
         compiler:
-          files: ["**/mknetd/internal/cluster/compiler/**", "!$test"]
+          files: ["**/mknetd/internal/optional/cluster/compiler/**", "!$test"]
           list-mode: lax
           allow:
             - mknet/mknetd/internal/policy/allowlist
@@ -162,26 +162,26 @@ linters:
             - {pkg: mknet/mknetd, desc: the compiler calls no kernel}
             - {pkg: k8s.io/client-go, desc: the compiler calls no API server}
         cluster:
-          files: ["**/mknetd/internal/cluster/**", "!$test"]
+          files: ["**/mknetd/internal/optional/cluster/**", "!$test"]
           deny: [{pkg: github.com/vishvananda, desc: kernel/tunnel makes the links and routes of a node}]
         # depguard sees only direct imports, so it also guards cluster, which passes Kubernetes on.
         kubernetes:
-          files: ["$all", "!**/mknetd/internal/{cluster,daemon,cli}/**", "!**/tests/**", "!$test"]
+          files: ["$all", "!**/mknetd/internal/{optional/cluster,daemon,commands/cli}/**", "!**/tests/**", "!$test"]
           list-mode: lax
           allow: [k8s.io/client-go/util/workqueue] # it needs neither the client nor the object types
           deny:
             - {pkg: k8s.io/, desc: only cluster knows Kubernetes; take a function from cli or daemon}
             - {pkg: sigs.k8s.io/network-policy-api, desc: only cluster knows Kubernetes}
-            - {pkg: mknet/mknetd/internal/cluster, desc: only cli and daemon import cluster}
+            - {pkg: mknet/mknetd/internal/optional/cluster, desc: only cli and daemon import cluster}
         run:
-          files: ["**/mknetd/internal/**", "!**/mknetd/internal/{cli,run}/**", "!$test"]
+          files: ["**/mknetd/internal/**", "!**/mknetd/internal/commands/{cli,run}/**", "!$test"]
           deny:
-            - {pkg: mknet/mknetd/internal/run, desc: a job is a client of the daemon; only cli and main start one}
-            - {pkg: mknet/mknetd/internal/cli/subcmd, desc: only cli and run have commands}
+            - {pkg: mknet/mknetd/internal/commands/run, desc: a job is a client of the daemon; only cli and main start one}
+            - {pkg: mknet/mknetd/internal/commands/subcmd, desc: only cli and run have commands}
         workloads:
           files:
             - "**/mknetd/internal/**"
-            - "!**/mknetd/internal/{cli,run,doctor}/**"
+            - "!**/mknetd/internal/commands/**"
             - "!$test"
           deny:
             - {pkg: mknet/internal/child, desc: the daemon starts no workload}
@@ -192,11 +192,11 @@ linters:
             - {pkg: os, desc: the plan reads no file}
             - {pkg: golang.org/x/sys, desc: the plan reads no file}
         jobs:
-          files: ["**/mknetd/internal/{run,cli/subcmd}/**", "!$test"]
+          files: ["**/mknetd/internal/commands/{run,subcmd}/**", "!$test"]
           deny:
-            - {pkg: mknet/mknetd/internal/doctor, desc: a job needs none of the daemon's callers}
-            - {pkg: mknet/mknetd/internal/cluster, desc: a job needs none of the daemon's callers}
-            - {pkg: mknet/mknetd/internal/containers, desc: a job needs none of the daemon's callers}
+            - {pkg: mknet/mknetd/internal/commands/doctor, desc: a job needs none of the daemon's callers}
+            - {pkg: mknet/mknetd/internal/optional/cluster, desc: a job needs none of the daemon's callers}
+            - {pkg: mknet/mknetd/internal/optional/containers, desc: a job needs none of the daemon's callers}
             - {pkg: k8s.io/, desc: a job needs no Kubernetes}
         policy:
           files: ["**/mknetd/internal/policy/**", "!$test"]
@@ -205,7 +205,7 @@ linters:
           files: ["**/mknetd/**", "!**/mknetd/internal/daemon/**", "!$test"]
           deny: [{pkg: mknet/mknetd/internal/engine, desc: only package daemon knows the engine; callers declare the methods that they use}]
         daemon:
-          files: ["**/mknetd/**", "!**/mknetd/internal/cli/**", "!$test"]
+          files: ["**/mknetd/**", "!**/mknetd/internal/commands/cli/**", "!$test"]
           deny: [{pkg: mknet/mknetd/internal/daemon, desc: only the command line starts the daemon}]
         shim:
           files: ["**/shim/**", "!$test"]
@@ -236,7 +236,7 @@ linters:
       - path: _test\.go|tests/|scripts/demo/|/nlio/
         linters: [forbidigo]
         text: opens netlink sockets
-      - path: _test\.go|mknetd/internal/containers/|mknetd/internal/traits/
+      - path: _test\.go|mknetd/internal/optional/containers/|mknetd/internal/traits/
         linters: [forbidigo]
         text: do not ask for the engine
       # These choose a mode.

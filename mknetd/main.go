@@ -9,7 +9,7 @@ import (
 	"os"
 	"runtime"
 
-	"mknet/mknetd/internal/cli"
+	"mknet/mknetd/internal/commands/cli"
 )
 
 // Keep the main thread for the main goroutine. A thread that cannot return from a

@@ -26,8 +26,8 @@ var writtenOut = []string{
 	"mknetd/internal/engine",
 	"mknetd/internal/host",
 	"mknetd/internal/flows/advice",
-	"mknetd/internal/run",
-	"mknetd/internal/cli/subcmd",
+	"mknetd/internal/commands/run",
+	"mknetd/internal/commands/subcmd",
 	"scripts/style",
 }
 
@@ -49,13 +49,14 @@ func (s scope) has(path string, line int) bool {
 	return slices.Contains(s.changed[path], line)
 }
 
-// changedSince returns the lines of the work tree that a commit did not have. A renamed file keeps its old lines.
+// changedSince returns the lines of the work tree that a commit did not have. A renamed file keeps its old lines,
+// also if most of it has changed since.
 func changedSince(commit string) (scope, error) {
 	if _, err := git("cat-file", "-e", commit+"^{commit}"); err != nil {
 		return scope{}, fmt.Errorf("%w: %w", errNoHistory, err)
 	}
 	// Unlike `git diff`, diff-index prints the same with each user's settings.
-	diff, err := git("diff-index", "--unified=0", "--find-renames", "-l0", commit, "--", "*.go")
+	diff, err := git("diff-index", "--unified=0", "--find-renames=20%", "-l0", commit, "--", "*.go")
 	if err != nil {
 		return scope{}, err
 	}

@@ -77,8 +77,8 @@ bench_sandbox() {
 }
 
 bench_cluster() {
-	go test -run '^$' -bench '^BenchmarkCluster$' -benchtime 1x -count 3 -timeout 30m ./mknetd/internal/cluster
-	go_test -v -run '^TestAllowListChangesSoon$' ./mknetd/internal/cluster
+	go test -run '^$' -bench '^BenchmarkCluster$' -benchtime 1x -count 3 -timeout 30m ./mknetd/internal/optional/cluster
+	go_test -v -run '^TestAllowListChangesSoon$' ./mknetd/internal/optional/cluster
 }
 
 parts=(pump vsock vm children pods policy node sandbox job cluster)

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"mknet/mknetd/internal/legacy/compat"
+	"mknet/mknetd/internal/optional/legacy/compat"
 	"mknet/spec/api"
 )
 

@@ -14,8 +14,8 @@ import (
 
 	"mknet/internal/linux/loopback"
 	"mknet/mknetd/internal/api"
+	"mknet/mknetd/internal/commands/run/jobports"
 	"mknet/mknetd/internal/policy/localports"
-	"mknet/mknetd/internal/run/jobports"
 	specapi "mknet/spec/api"
 	"mknet/spec/endpoint"
 )

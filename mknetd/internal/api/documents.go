@@ -3,7 +3,7 @@ package api
 import (
 	"context"
 
-	"mknet/mknetd/internal/legacy/compat"
+	"mknet/mknetd/internal/optional/legacy/compat"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )

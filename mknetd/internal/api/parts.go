@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/api/lineapi"
-	"mknet/mknetd/internal/legacy/compat"
+	"mknet/mknetd/internal/optional/legacy/compat"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"

@@ -21,7 +21,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mknet/mknetd/internal/legacy/compat"
+	"mknet/mknetd/internal/optional/legacy/compat"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

@@ -4,7 +4,7 @@ import (
 	"context"
 	"net/http"
 
-	"mknet/mknetd/internal/legacy/compat"
+	"mknet/mknetd/internal/optional/legacy/compat"
 	"mknet/spec/api"
 )
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"syscall"
 
-	"mknet/mknetd/internal/containers"
+	"mknet/mknetd/internal/optional/containers"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/traits"
 	"mknet/spec/api"

@@ -7,10 +7,10 @@ import (
 	"log/slog"
 	"strings"
 
-	"mknet/mknetd/internal/cluster"
 	"mknet/mknetd/internal/config"
-	"mknet/mknetd/internal/containers"
-	"mknet/mknetd/internal/legacy/migrate"
+	"mknet/mknetd/internal/optional/cluster"
+	"mknet/mknetd/internal/optional/containers"
+	"mknet/mknetd/internal/optional/legacy/migrate"
 	"mknet/mknetd/internal/records"
 	"mknet/mknetd/internal/restart"
 	"mknet/spec/endpoint"

@@ -10,8 +10,8 @@ import (
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/engine"
 	"mknet/mknetd/internal/kernel/firewall"
-	"mknet/mknetd/internal/legacy/compat"
 	"mknet/mknetd/internal/names/resolver"
+	"mknet/mknetd/internal/optional/legacy/compat"
 	"mknet/mknetd/internal/trace"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"mknet/internal/linux/uptime"
 	"mknet/mknetd/internal/config"
-	"mknet/mknetd/internal/legacy/migrate"
+	"mknet/mknetd/internal/optional/legacy/migrate"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 )

@@ -85,7 +85,7 @@ hosts() { # KERNEL...
 	[[ " ${kernels[*]} " != *" 6.1 "* ]] || near_misses
 	[[ " ${kernels[*]} " != *" minimal "* ]] || scripts/setup.sh $here/packages.txt $here/build-packages.txt
 	go test -c -vet=off -ldflags=-s -o bin/tools/hostile.test ./tests/node/hostile
-	go test -c -vet=off -ldflags=-s -o bin/tools/cluster.test ./mknetd/internal/cluster
+	go test -c -vet=off -ldflags=-s -o bin/tools/cluster.test ./mknetd/internal/optional/cluster
 	go test -c -vet=off -ldflags=-s -tags twokernel -o bin/tools/kernels.test ./scripts/demo
 	for kernel in "${kernels[@]}"; do $here/image.sh bin "bin/kernels/$kernel" "$kernel"; done
 	printf '%s\n' "${kernels[@]}" | xargs -P "$(nproc)" -I {} bash -c \

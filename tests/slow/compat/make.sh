@@ -10,4 +10,4 @@ go build -C tests/slow/compat/apidiff -o "$PWD/bin/tools/" .
 limit=30m suite_test all -tags compat ./tests/slow/compat/behaviour ./tests/slow/compat
 # tally hides the log of a test that passes. This one names the blocks of the manuals that were not played.
 jq -j 'select(.Test // "" | test("^TestBehaviour/[^/]*$")) | .Output // "" | select(startswith(" "))' bin/all.json
-suite_test all -tags compat -run '^TestUpgradeOf' ./mknetd/internal/cluster
+suite_test all -tags compat -run '^TestUpgradeOf' ./mknetd/internal/optional/cluster

@@ -55,7 +55,7 @@ var others = []fault{
 		file:   daemon + "policy/kubepod/denials.go",
 		sound:  "slices.Concat(denied.List, tier.List)",
 		faulty: "slices.Concat(tier.List, denied.List)",
-		pkg:    daemon + "cluster",
+		pkg:    daemon + "optional/cluster",
 		test:   "TestListsFollowTheirModel$",
 	},
 	{
@@ -156,7 +156,7 @@ var others = []fault{
 	},
 	{
 		name:   "an internal network publishes ports",
-		file:   daemon + "containers/wanted/ports.go",
+		file:   daemon + "optional/containers/wanted/ports.go",
 		sound:  "len(m.Ports) > 0 && !m.Net.Internal }",
 		faulty: "len(m.Ports) > 0 }",
 		pkg:    node + "hosts",
@@ -164,7 +164,7 @@ var others = []fault{
 	},
 	{
 		name:   "a container with only internal networks is open",
-		file:   daemon + "containers/wanted/rights.go",
+		file:   daemon + "optional/containers/wanted/rights.go",
 		sound:  "if hasWayOut && !m.Listed",
 		faulty: "if (hasWayOut || true) && !m.Listed",
 		pkg:    node + "hosts",
@@ -172,7 +172,7 @@ var others = []fault{
 	},
 	{
 		name:   "podman's --internal is ignored",
-		file:   daemon + "containers/podman/network.go",
+		file:   daemon + "optional/containers/podman/network.go",
 		sound:  "Network{Internal: p.Internal}",
 		faulty: "Network{}",
 		pkg:    node + "hosts",
@@ -180,7 +180,7 @@ var others = []fault{
 	},
 	{
 		name:   "Docker's --internal is not stored",
-		file:   daemon + "containers/docker/network.go",
+		file:   daemon + "optional/containers/docker/network.go",
 		sound:  "\treturn nil, s.Store.Save(c.NetworkID+store.DockerNetworkSuffix",
 		faulty: "\tn.Internal = false\n\treturn nil, s.Store.Save(c.NetworkID+store.DockerNetworkSuffix",
 		pkg:    node + "hosts",

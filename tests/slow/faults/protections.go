@@ -127,7 +127,7 @@ var protections = []protection{
 		},
 		{
 			name:   "a job without a list is open",
-			file:   daemon + "run/policy.go",
+			file:   daemon + "commands/run/policy.go",
 			sound:  "start.Mode = api.ListEnforce",
 			faulty: "start.Mode = api.ListAudit",
 			pkg:    node + "child",
@@ -205,7 +205,7 @@ var protections = []protection{
 	{"a container of Docker or podman with a list", []fault{
 		{
 			name:   "a container's list is ignored",
-			file:   daemon + "containers/wanted/rights.go",
+			file:   daemon + "optional/containers/wanted/rights.go",
 			sound:  "if hasWayOut && !m.Listed && !slices.ContainsFunc(all, (*Member).HasList) {",
 			faulty: "if hasWayOut {\n\t\treturn r, nil\n\t} else if m.Listed {",
 			pkg:    node + "hosts",
@@ -226,17 +226,17 @@ var protections = []protection{
 			file:   bpf + "policy.h",
 			sound:  "if (r & ALLOW)\n\t\t\tbreak;",
 			faulty: "if (r & ALLOW || tier == TIER_GROUPS)\n\t\t\tbreak;",
-			pkg:    daemon + "cluster",
+			pkg:    daemon + "optional/cluster",
 			test:   "TestAllowListNarrows$",
 		},
 	}},
 	{"a new pod in Kubernetes", []fault{
 		{
 			name:   "a pod keeps a lost address",
-			file:   daemon + "cluster/compiler/addresses_lost.go",
+			file:   daemon + "optional/cluster/compiler/addresses_lost.go",
 			sound:  "return own.losses[Loss{uid, a}] || (",
 			faulty: "return (",
-			pkg:    daemon + "cluster/compiler",
+			pkg:    daemon + "optional/cluster/compiler",
 			test:   "TestWhichReportedAddressesCount",
 		},
 	}},
@@ -246,7 +246,7 @@ var protections = []protection{
 			file:   daemon + "kernel/tunnel/plan_guard.go",
 			sound:  "\t\tfromNode = nft.FromDevice(WireGuardDevice)\n",
 			faulty: "",
-			pkg:    daemon + "cluster",
+			pkg:    daemon + "optional/cluster",
 			test:   "TestRequireTakesOnlyEncryptedPacketsOfKernels",
 		},
 		{

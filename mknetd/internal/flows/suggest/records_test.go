@@ -7,8 +7,8 @@ import (
 	"slices"
 	"testing"
 
+	"mknet/mknetd/internal/commands/run/report"
 	"mknet/mknetd/internal/flows/advice"
-	"mknet/mknetd/internal/run/report"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )

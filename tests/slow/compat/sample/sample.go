@@ -39,7 +39,7 @@ func EachWithChangedLists(t *testing.T, f func(t *testing.T, dir string)) {
 }
 
 // EachWithEncryption is like EachWithContainers for the node n1 of TestUpgradeOfEncryption in
-// mknetd/internal/cluster. It required encryption without clusterCIDRs. n2 had a key, and n3 had none.
+// mknetd/internal/optional/cluster. It required encryption without clusterCIDRs. n2 had a key, and n3 had none.
 func EachWithEncryption(t *testing.T, f func(t *testing.T, dir string)) { each(t, 4, "-encrypted", f) }
 
 // EachWithDenials is EachWithChangedLists from release 0.7 on, which stores the entries of lists. It also had the

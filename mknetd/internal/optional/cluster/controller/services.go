@@ -1,0 +1,23 @@
+package controller
+
+import (
+	"context"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"mknet/mknetd/internal/optional/cluster/compiler"
+	"mknet/mknetd/internal/optional/cluster/kubeapi"
+)
+
+// followServices is optional, because the ClusterRole of release 0.5 lacks the right.
+func (c *Controller) followServices(ctx context.Context) <-chan struct{} {
+	return c.cfg.Client.FollowIfInstalled(ctx, kubeapi.Watch{
+		Group: c.cfg.Client.Core, Resource: "services", Kind: &corev1.Service{}, Optional: true,
+		Set:    func(o metav1.Object) { c.change(func() { c.compiler.SetService(o.(*corev1.Service)) }) },
+		Remove: func(uid types.UID) { c.change(func() { c.compiler.RemoveService(uid) }) },
+		Listed: func() { c.change(c.compiler.ServicesListed) },
+		Trim:   func(o metav1.Object) { compiler.TrimService(o.(*corev1.Service)) },
+	})
+}

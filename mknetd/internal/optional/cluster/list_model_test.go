@@ -1,0 +1,315 @@
+package cluster
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net/netip"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/procfs"
+	dns "golang.org/x/net/dns/dnsmessage"
+
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/node"
+	"mknet/tests/lab/process"
+	"mknet/tests/lab/sites"
+	"mknet/tests/lab/suite"
+)
+
+// This test is in this package because only here a pod has an API server.
+
+// listModel is all that decides about a connection. An entry is HOST:PORT, and a denial may lack its port.
+type listModel struct {
+	allowed, denied map[string]bool
+	audits          bool
+}
+
+// has looks for an entry that matches a site, by its name, a wildcard or its address.
+func has(entries map[string]bool, s site, port string) bool {
+	_, domain, _ := strings.Cut(s.name, ".")
+	return slices.ContainsFunc([]string{s.name, "*." + domain, s.address}, func(host string) bool {
+		return entries[host] || entries[host+":"+port]
+	})
+}
+
+func (m listModel) resolves(name string) bool {
+	byName := site{name: name}
+	listed := has(m.allowed, byName, "80") || has(m.allowed, byName, "81")
+	return !has(m.denied, byName, "") && (listed || m.audits)
+}
+
+func (m listModel) connects(s site, port string) bool {
+	return !has(m.denied, s, port) && (has(m.allowed, s, port) || m.audits)
+}
+
+// revokes says if revoke must succeed: it refuses to leave its entry open.
+func (m listModel) revokes(entry string) bool {
+	name, port, _ := strings.Cut(entry, ":")
+	rest := maps.Clone(m.allowed)
+	delete(rest, entry)
+	return m.allowed[entry] && !m.audits && (!has(rest, site{name: name}, port) || has(m.denied, site{name: name}, port))
+}
+
+type site struct{ name, address string }
+
+var (
+	modelSites = []site{
+		{"a.ok.test", "203.0.113.1"}, {"b.ok.test", "203.0.113.2"}, {"c.test", "203.0.113.3"}, {"", "203.0.113.9"},
+	}
+	modelEntries = strings.Fields("a.ok.test:80 a.ok.test:81 b.ok.test:80 *.ok.test:80 *.ok.test:81 c.test:81 203.0.113.9:80")
+	modelDenials = strings.Fields("a.ok.test b.ok.test b.ok.test:80 *.ok.test:81 c.test 203.0.113.9 203.0.113.1:81")
+)
+
+const firstEntry, firstDenial = "a.ok.test:80", "b.ok.test"
+
+func firstModel() listModel {
+	return listModel{allowed: map[string]bool{firstEntry: true}, denied: map[string]bool{firstDenial: true}}
+}
+
+// listUser is a workload, with the words by which `mknetd policy` names its list. A pod has none.
+type listUser struct {
+	*netlab.Namespace
+	kind  string
+	words []string
+}
+
+// A node of a cluster serves no Docker. So the pod has a host of its own, and gets the same edits.
+
+func TestListsFollowTheirModel(t *testing.T) {
+	suite.Slow(t)
+	playOnOneNode(t, 1, 24)
+}
+
+func TestListOfAPodFollowsItsModel(t *testing.T) {
+	suite.Slow(t)
+	playOnAPod(t, 1, 24)
+}
+
+func TestListsFollowTheirModelForLong(t *testing.T) { playOnOneNode(t, 2, 120) }
+
+func TestListOfAPodFollowsItsModelForLong(t *testing.T) { playOnAPod(t, 2, 120) }
+
+func playOnOneNode(t *testing.T, seed uint64, steps int) {
+	n := node.New(t, node.PodPool)
+	serveModelSites(t, n)
+	playListEdits(t, n, startListUsers(t, n), seed, steps, func(listModel) {})
+}
+
+func playOnAPod(t *testing.T, seed uint64, steps int) {
+	c := prepareSandboxes(t)
+	c.Start(t)
+	<-c.api.patches
+	c.AddUplink6(t)
+	serveModelSites(t, c.Node)
+	pod := c.add(t, "jobs", "pod", nil, allowKey, firstEntry, denyKey, firstDenial)
+	playListEdits(t, c.Node, []listUser{{Namespace: pod.Namespace, kind: "pod"}}, seed, steps, func(m listModel) {
+		for len(c.api.patches) > 0 { // each start of mknetd sends one, and the server has room for few
+			<-c.api.patches
+		}
+		c.annotate(pod, allowKey, joinKeys(m.allowed), denyKey, joinKeys(m.denied),
+			"mknet.internal/audit", fmt.Sprint(m.audits))
+	})
+}
+
+func playListEdits(t *testing.T, n *node.Node, users []listUser, seed uint64, steps int, annotate func(listModel)) {
+	random := rand.New(rand.NewPCG(seed, 0))
+	m := firstModel()
+	var history []string
+	for step := range steps {
+		if step%8 == 7 {
+			n.Kill(t)
+			n.Start(t)
+		}
+		edit, succeeds := m.next(random)
+		history = append(history, strings.Join(edit, " "))
+		for _, u := range users {
+			u.edit(t, n, edit, succeeds, history)
+		}
+		annotate(m)
+		for _, u := range users {
+			check := func() error { return u.compare(t, m, history) }
+			if u.words == nil { // a pod's change goes through a watch
+				netlab.Eventually(t, node.Patience, check)
+			} else {
+				netlab.Must(t, check())
+			}
+		}
+	}
+}
+
+func joinKeys(entries map[string]bool) string {
+	return strings.Join(slices.Sorted(maps.Keys(entries)), ", ")
+}
+
+// next changes the model, and returns the command with its outcome.
+func (m *listModel) next(random *rand.Rand) (edit []string, succeeds bool) {
+	entry := modelEntries[random.IntN(len(modelEntries))]
+	denial := modelDenials[random.IntN(len(modelDenials))]
+	switch dice := random.IntN(20); {
+	case dice < 6:
+		m.allowed[entry] = true
+		return []string{"allow", entry}, true
+	case dice < 9:
+		succeeds = m.revokes(entry)
+		if succeeds {
+			delete(m.allowed, entry)
+		}
+		return []string{"revoke", entry}, succeeds
+	case dice < 12:
+		m.denied[denial] = true
+		return []string{"deny", denial}, true
+	case dice < 16:
+		succeeds = m.denied[denial]
+		delete(m.denied, denial)
+		return []string{"revoke", "--deny", denial}, succeeds
+	case dice < 18:
+		m.audits = !m.audits
+		if m.audits {
+			return []string{"audit"}, true
+		}
+		return []string{"enforce"}, true
+	case dice < 19:
+		m.audits = false
+		return []string{"set"}, true
+	}
+	*m = firstModel()
+	return []string{"remove"}, true
+}
+
+// edit gives set the list that show has printed.
+func (u listUser) edit(t *testing.T, n *node.Node, edit []string, succeeds bool, history []string) {
+	if u.words == nil {
+		return
+	}
+	args := slices.Concat([]string{"policy", "--config", n.Config}, edit[:1], u.words, edit[1:])
+	if edit[0] == "set" {
+		show := append([]string{"policy", "show", "--config", n.Config, "-o", "list"}, u.words...)
+		shown := netlab.Output(t, n.Daemon, show...)
+		args = append(args, "-f", netlab.WriteFile(t, shown))
+	}
+	if out, err := netlab.Try(n.Daemon, args...); (err == nil) != succeeds {
+		t.Fatalf("%s after %q: want success: %t, got %v %s", u.kind, history, succeeds, err, out)
+	}
+}
+
+func (u listUser) compare(t *testing.T, m listModel, history []string) error {
+	for _, s := range modelSites {
+		if s.name != "" && u.resolves(t, s.name) != m.resolves(s.name) {
+			return fmt.Errorf("%s after %q: %s resolves: want %t", u.kind, history, s.name, m.resolves(s.name))
+		}
+		if m.audits && s.name != "" && !m.resolves(s.name) {
+			continue // audit opens each address, and mknet knows only those that the workload has looked up
+		}
+		for _, port := range []string{"80", "81"} {
+			err := netlab.ProbeTCP(u.Namespace, netip.Addr{}, s.address+":"+port)
+			if (err == nil) != m.connects(s, port) {
+				return fmt.Errorf("%s after %q: %v port %s: want open: %t, got %s",
+					u.kind, history, s, port, m.connects(s, port), fmt.Sprint(err))
+			}
+		}
+	}
+	return nil
+}
+
+func (u listUser) resolves(t *testing.T, name string) bool {
+	conn := (&node.Workload{Namespace: u.Namespace}).Dial(t, "udp", node.DNSServer)
+	defer conn.Close()
+	netlab.Must(t, conn.SetDeadline(time.Now().Add(node.Patience)))
+	replies, err := netlab.AskDNS(conn, netlab.DNSQuery(name, dns.TypeA))
+	return err == nil && replies[0].RCode == dns.RCodeSuccess
+}
+
+func serveModelSites(t *testing.T, n *node.Node) {
+	n.Internet.Run(t, "sh", "-ec", "ip link set lo up; ip route add local 203.0.113.0/24 dev lo")
+	netlab.ServeDNS(t, n.Internet, node.DNSServer, netlab.DNSZone(60, func(name string) []string {
+		return []string{modelSites[slices.IndexFunc(modelSites, func(s site) bool { return s.name == name })].address}
+	}))
+	netlab.ServeTCP(t, n.Internet, ":80")
+	netlab.ServeTCP(t, n.Internet, ":81")
+	sites.UseDNS(t)
+	n.StartNames(t)
+}
+
+// startListUsers starts all workloads but the pod, each in the way of the manual.
+func startListUsers(t *testing.T, n *node.Node) []listUser {
+	dir := t.TempDir()
+	netlab.Must(t, os.Chmod(dir, 0o777))
+	flags := []string{"--config", n.Config, "--allow", firstEntry, "--deny", firstDenial}
+	command := startJob(t, n, dir, "command",
+		slices.Concat([]string{"run", "--name", "command"}, flags, []string{"--", "sleep", "3600"}))
+	child := startJob(t, n, dir, "child", slices.Concat([]string{"child", "run", "child"}, flags,
+		[]string{"--agent", "unix://" + dir + "/agent.sock"},
+		[]string{"--", "../../../../tests/node/child/testdata/vmm.sh", "{cmdline}"}))
+	vm := n.BootWorkload(t, "tap", "vm", node.Keys{"list": node.Keys{"entries": []string{firstEntry, "!" + firstDenial}}})
+	return []listUser{
+		{command, "command", []string{"command"}},
+		{child, "child", []string{"child"}},
+		{vm.Namespace, "micro-VM", []string{"vm"}},
+		{startContainer(t, 1), "container", []string{"e1"}},
+		{startContainer(t, 2), "container by its network", []string{"--network", "docker-n2"}},
+	}
+}
+
+// startJob returns the namespace of the job's programs.
+func startJob(t *testing.T, n *node.Node, dir, name string, args []string) *netlab.Namespace {
+	cmd := exec.Command(n.Daemon, args...)
+	cmd.Env = append(os.Environ(), "VM="+dir, "AGENT="+n.Agent)
+	log := dir + "/" + name + ".log"
+	job, err := process.Start(log, cmd)
+	netlab.Must(t, err)
+	t.Cleanup(func() { _ = job.Stop() }) // its status is that of the signal
+	program := map[string]string{"command": "sleep", "child": "mk-agent"}[name]
+	var pid int
+	netlab.Await(t, job, node.Patience, func() error {
+		said, _ := os.ReadFile(log)
+		pid = descendant(t, job.Process.Pid, program)
+		if pid == 0 || (name == "child" && !strings.Contains(string(said), "is online")) {
+			return fmt.Errorf("the %s does not run: %s", name, said)
+		}
+		return nil
+	})
+	ns := &netlab.Namespace{Name: name}
+	netlab.Run(t, "ip", "netns", "attach", name, fmt.Sprint(pid))
+	t.Cleanup(func() { netlab.Run(t, "ip", "netns", "delete", name) })
+	return ns
+}
+
+// descendant returns the process with this name below another one, or 0.
+func descendant(t *testing.T, parent int, name string) int {
+	all, err := procfs.AllProcs()
+	netlab.Must(t, err)
+	for _, p := range all {
+		stat, err := p.Stat()
+		if err != nil || stat.PPID != parent {
+			continue
+		}
+		if stat.Comm == name {
+			return p.PID
+		}
+		if found := descendant(t, p.PID, name); found != 0 {
+			return found
+		}
+	}
+	return 0
+}
+
+func startContainer(t *testing.T, number int) *netlab.Namespace {
+	options, err := json.Marshal(map[string]string{"allow": firstEntry, "deny": firstDenial})
+	netlab.Must(t, err)
+	node.CallDriver(t, "CreateNetwork", fmt.Sprintf(`"NetworkID": "n%d", "Options": {"com.docker.network.generic": %s},
+		"IPv4Data": [{"Pool": "172.25.%[1]d.0/24", "Gateway": "172.25.%[1]d.1/24"}]`, number, options))
+	member := fmt.Sprintf(`"NetworkID": "n%d", "EndpointID": "e%[1]d", "Interface": {"Address": "172.25.%[1]d.2/24"}`, number)
+	box := netlab.New(t)
+	node.CallDriver(t, "CreateEndpoint", member)
+	t.Cleanup(func() { node.CallDriver(t, "DeleteEndpoint", member) })
+	node.JoinDriver(t, box, member)
+	box.Run(t, "ip", "route", "replace", "default", "via", fmt.Sprintf("172.25.%d.1", number))
+	return box
+}
