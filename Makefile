@@ -108,7 +108,7 @@ package: systemd ## try the package with systemd, and the demo on a new Debian 1
 release: ## run all checks above on one commit, and then make dist
 	@scripts/release.sh
 
-soak: ## run the remaining tests, for hours; ONLY=crash picks some
+soak: ## after a release: all other tests; ONLY=crash picks some
 	$(if $(filter-out $(SOAK),$(ONLY)),$(error soak has only these parts: $(SOAK)))
 	@$(MAKE) --keep-going ONLY= $(or $(ONLY),$(SOAK))
 
