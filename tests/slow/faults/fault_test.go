@@ -16,6 +16,9 @@ func TestEachFaultFitsTheSource(t *testing.T) {
 		if err == nil {
 			_, err = f.plantIn(string(text))
 		}
+		if err == nil {
+			_, err = os.Stat(repository + f.pkg)
+		}
 		if err != nil {
 			t.Errorf("%s: %v", f.name, err)
 		}
