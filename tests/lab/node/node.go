@@ -83,11 +83,16 @@ func Prepare(t testing.TB, config ...string) *Node {
 func Beside(t testing.TB, config ...string) *Node {
 	t.Helper()
 	suite.Root(t)
+	built := Programs{ // first, so that a stale program fails the test before it has made anything
+		CNI:    netlab.Program(t, "mk-cni"),
+		Daemon: netlab.Program(t, "mknetd"),
+		Shim:   netlab.Program(t, "mk-shim"),
+		Agent:  netlab.Program(t, "mk-agent"),
+	}
 	dir, err := os.MkdirTemp("/run", "node-")
 	if err != nil {
 		t.Fatal(err)
 	}
-	built := Programs{netlab.Program(t, "mk-cni"), netlab.Program(t, "mknetd"), netlab.Program(t, "mk-shim"), netlab.Program(t, "mk-agent")}
 	n := &Node{Programs: built, Dir: dir, Socket: dir + "/mknetd.sock", Config: dir + "/config.yaml", DeferredDir: delqueue.DefaultDir}
 	n.Internet = netlab.Uplink(t, MTUBytes)
 	n.Internet.AddRoute(t, netlab.Route{To: "172.30.0.0/16", Via: netlab.HostAddr, Link: "inet0"})
