@@ -12,7 +12,11 @@ fail() { # PROBLEM FIX
 host_arch() { uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/'; }
 
 # has_kvm is true if QEMU may use KVM. KVM=no emulates, even if this machine has it.
-has_kvm() { [ "${KVM:-}" != no ] && [ -c /dev/kvm ] && (: <>/dev/kvm) 2>/dev/null; }
+# An x86 CPU without vmx or svm has only PVM, which needs a special guest kernel.
+has_kvm() {
+	[ "${KVM:-}" != no ] && [ -c /dev/kvm ] && (: <>/dev/kvm) 2>/dev/null &&
+		{ [ "$(uname -m)" != x86_64 ] || grep -qwE 'vmx|svm' /proc/cpuinfo; }
+}
 
 is_at_least() { printf '%s\n' "$2" "$1" | sort -C -V; } # VERSION MINIMUM
 

@@ -8,6 +8,7 @@ import (
 
 	"mknet/internal/child/preset"
 	"mknet/internal/job"
+	"mknet/internal/linux/kvm"
 	"mknet/internal/sandbox"
 )
 
@@ -35,9 +36,9 @@ func addServers(t template, cfg LauncherConfig) (filled template, warnings []str
 	}
 	vmm := &sandbox.VMM{Devices: map[string]uint64{}}
 	cfg.Sandbox.VMM = vmm
-	var kvm unix.Stat_t
-	if unix.Stat(preset.KVM, &kvm) == nil {
-		vmm.Devices[preset.KVM] = kvm.Rdev
+	var device unix.Stat_t
+	if unix.Stat(kvm.Device, &device) == nil {
+		vmm.Devices[kvm.Device] = device.Rdev
 	}
 	if t.has(preset.VsockMark) {
 		server, err := preset.VsockServer()

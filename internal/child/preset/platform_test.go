@@ -2,7 +2,6 @@ package preset
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -63,14 +62,6 @@ func TestFindQEMU(t *testing.T) {
 			if got, err := p.findQEMU(); err != nil || !strings.HasSuffix(path, got.path) {
 				t.Errorf("%s: got %q and %v, want %s", arch, got.path, err, path)
 			}
-		}
-	}
-}
-
-func TestKVMMustDoMoreThanOpen(t *testing.T) {
-	for device, want := range map[string]string{os.DevNull: "is no KVM device", t.TempDir() + "/kvm": "no such file"} {
-		if err := checkKVM(device); !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("%s: got %v, want %q", device, err, want)
 		}
 	}
 }

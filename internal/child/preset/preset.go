@@ -10,6 +10,7 @@ import (
 	"mknet/internal/child/childboot"
 	"mknet/internal/child/launchers"
 	"mknet/internal/linux/hostvsock"
+	"mknet/internal/linux/kvm"
 )
 
 // Marks for the files of `child run --kernel`.
@@ -44,7 +45,7 @@ func QEMU(wanted Resources) (Launcher, error) {
 	}
 	program, programErr := p.findQEMU()
 	vsock, vsockErr := vsockOptions()
-	noKVM := CheckKVM()
+	noKVM := kvm.Check()
 	r := wanted.withDefaults(noKVM == nil)
 	if err := errors.Join(programErr, vsockErr, r.check()); err != nil {
 		return Launcher{}, err

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"mknet/internal/child/preset"
+	"mknet/internal/linux/kvm"
 )
 
 // checkRunChild names each part that `mknetd run --child` would miss, and a file server that is too old.
@@ -26,11 +27,11 @@ func checkRunChild(context.Context, *Input) (found []Finding) {
 
 // checkKVM reports that children are emulated. It is a check of its own, because such children still work.
 func checkKVM(context.Context, *Input) []Finding {
-	err := preset.CheckKVM()
+	err := kvm.Check()
 	if err == nil {
 		return nil
 	}
 	return one("run --child must emulate its child, which is many times slower than KVM: "+err.Error(),
 		"turn on virtualization in the firmware, and stop other hypervisors. A virtual machine needs nested "+
-			"virtualization, and a container needs the device "+preset.KVM)
+			"virtualization, and a container needs the device "+kvm.Device)
 }
