@@ -33,6 +33,7 @@ for page in *.md docs/*.md docs/reference/*.md docs/*.svg docs/pictures/*.svg sp
 	deploy/*.yaml deploy/chart/values.yaml deploy/haproxy.cfg deploy/kernel.config; do
 	install -D -m 644 "$page" "$to$prefix/share/doc/mknet/$page"
 done
+install -D -m 644 -t "$to$prefix/share/man/man8" deploy/man/*.8
 install -D -m 644 -t "$to$prefix/lib/systemd/network" deploy/05-mknet.network
 install -D -m 644 LICENSE "$to$prefix/share/doc/mknet/copyright"
 install -d "$to$prefix/lib/systemd/system" "$to$prefix/share/bash-completion/completions"

@@ -39,6 +39,9 @@ remove "$prefix/bin/mknetd"
 for program in mknetd mk-shim mk-agent; do
 	remove "$prefix/sbin/$program" "$prefix/share/bash-completion/completions/$program"
 done
+for program in mknetd mk-shim mk-agent mk-cni; do
+	remove "$prefix/share/man/man8/$program.8"
+done
 remove "$prefix/share/zsh/site-functions/_mknetd" "$prefix/share/zsh/vendor-completions/_mknetd" "$prefix/share/fish/vendor_completions.d/mknetd.fish"
 remove /usr/lib/cni/mk-cni /usr/lib/cni/multikernel /etc/cni/net.d/10-mknet.conflist "$prefix/lib/systemd/system/mknetd.service"
 remove /usr/lib/netavark/mknet "$prefix/lib/systemd/system/mk-agent.service"

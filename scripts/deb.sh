@@ -17,6 +17,7 @@ chmod 755 "$root"
 DESTDIR=$root PREFIX=/usr "$tree/deploy/install.sh"
 rm -r "${root:?}/usr/bin" # postinst makes the link
 gzip -9n <"$tree/CHANGELOG.md" >"$root/usr/share/doc/mknet/changelog.gz"
+gzip -9n "$root"/usr/share/man/man8/*.8
 size=$(du -sk --apparent-size "$root" | cut -f1)
 install -D -m 755 -t "$root/DEBIAN" "$tree"/deploy/debian/p*
 install -m 644 -t "$root/DEBIAN" "$tree/deploy/debian/conffiles"

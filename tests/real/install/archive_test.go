@@ -29,10 +29,15 @@ func TestArchiveInstallsAsItsReadmeSays(t *testing.T) {
 		prefix + "/share/fish/vendor_completions.d/mknetd.fish",
 	}
 	netlab.Run(t, "ls", completions...)
+	manPages, err := filepath.Glob(prefix + "/share/man/man8/mk*.8")
+	if err != nil || len(manPages) != 4 {
+		t.Errorf("want a man page for each of the four programs, got %q: %v", manPages, err)
+	}
 	t.Setenv("PATH", prefix+"/sbin:"+os.Getenv("PATH"))
 	netlab.Run(t, "bash", "-ec", `. "$0"; complete -p mknetd`, completions[0])
 	netlab.Contains(t, netlab.Output(t, podmanPlugin, "info"), "api_version")
 	netlab.Run(t, "make", "-C", tree, "uninstall")
+	wantMissing(t, manPages...)
 	wantMissing(t, append(completions, prefix+"/sbin/mknetd", filepath.Dir(podmanPlugin))...)
 }
 

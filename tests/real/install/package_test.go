@@ -21,6 +21,7 @@ gone() { [ -z "$(find /etc/mknetd /etc/systemd /var/lib/mknet* /var/lib/systemd 
 
 dpkg -i /run/mknet.deb
 /usr/lib/netavark/mknet info
+for program in mknetd mk-cni mk-shim mk-agent; do zgrep -q "^$program " /usr/share/man/man8/$program.8.gz; done
 su - nobody -s /bin/sh -c 'mknetd --version'
 dpkg --remove mknet
 [ ! -L /usr/bin/mknetd ]
