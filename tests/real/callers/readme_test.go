@@ -35,7 +35,7 @@ func TestReadme(t *testing.T) {
 		docs.Excerpt(t, containersPage, "## containerd"),
 		docs.Excerpt(t, installPage, "## Monitor it"))
 	// The operator's commands also succeed if they find nothing.
-	netlab.Contains(t, out, "inet 172.30.0.1/30", "\n172.30.0.2 via ", "\n-A MK-")
+	netlab.Contains(t, out, "inet 172.30.0.1/30", "\n172.30.0.2 via ", "\n-A MK-", "inet 10.66.0.")
 }
 
 // TestContainersPage also needs nerdctl.

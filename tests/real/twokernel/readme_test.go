@@ -16,19 +16,12 @@ func TestChildOfTheReadme(t *testing.T) {
 	h := privateHost(t)
 	h.serve("mknetd")
 	blocks := docs.NotRun(t, "../../../README.md", "Run a job in a child kernel")
-	if len(blocks) != 2 {
-		t.Fatalf("the README has %d blocks, want one for the packages and one for the child", len(blocks))
+	if len(blocks) != 1 {
+		t.Fatalf("the README has %d blocks for the child, want one", len(blocks))
 	}
-	h.start(strings.NewReplacer(h.changes...).Replace(blocks[1]))
-	h.wait(0)
-	h.do("grep -x 1000 child.log")
-
-	h.do("echo '<head><title>Example Domain</title></head>' > site/index.html")
 	const unresolved = 6 // curl's status
-	first := docs.NotRun(t, "../../../README.md", "")[0]
-	h.start(strings.NewReplacer(h.changes...).Replace(first))
-	_, shown, _ := strings.Cut(docs.Blocks(t, "../../../README.md", "", "text"), "<title>")
-	h.wait(unresolved, "<title>"+shown)
+	h.start(strings.NewReplacer(h.changes...).Replace(blocks[0]))
+	h.wait(unresolved, "the page of the site", "Could not resolve host: example.com", "mknetd: denied:", "--allow example.com")
 }
 
 func TestJobsOfTheManual(t *testing.T) {
