@@ -47,7 +47,6 @@ build: ## build the four programs into bin/
 
 install: build ## install and start mknet; takes DESTDIR and PREFIX
 	deploy/install.sh
-	@scripts/go-faults.sh
 
 uninstall: ## remove mknet from this machine, with its configuration
 	deploy/uninstall.sh
@@ -57,10 +56,10 @@ deb: dist-$(call go_env,GOARCH) ## make the Debian package for this machine, in 
 image: build reference ## make the OCI image for Kubernetes, bin/mknet.tar
 	@scripts/setup.sh
 	scripts/image.sh bin/mknet.tar
-	@scripts/go-faults.sh
 
 dist: dist-amd64 dist-arm64 ## make archives and packages for amd64 and arm64, in bin/dist
 	cd bin/dist && sha256sum *.tar.gz *.deb > SHA256SUMS
+	@scripts/go-faults.sh
 
 bench: setup build ## run the benchmarks; ONLY=pump picks some
 	@tests/bench/make.sh $(ONLY)
@@ -210,4 +209,3 @@ dist-%:
 	scripts/archive.sh bin/$(tree)
 	tar -C bin --owner=0 --group=0 -czf bin/dist/$(tree).tar.gz $(tree)
 	scripts/deb.sh bin/$(tree) $(VERSION) $* bin/dist/$(tree).deb
-	@scripts/go-faults.sh

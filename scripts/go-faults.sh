@@ -1,5 +1,5 @@
 #!/bin/sh
-# Warns if the installed Go is older than the version that the manual names. It never fails a build.
+# Warns if the installed Go has known faults, so that `make dist` publishes none unnoticed. It never fails a build.
 wanted=1.26.10 # the first without known faults in HTTP and TLS
 have=$(go env GOVERSION | sed 's/^go//; s/[ -].*//')
 if [ "$(printf '%s\n' "$wanted" "$have" | sort -V | head -n 1)" != "$wanted" ]; then
