@@ -14,6 +14,8 @@ import (
 type page struct {
 	pack, run, fetch                            string // Start your own launcher
 	boot, command, ownInit, initLines, appended string // Boot an image
+
+	qemu string // the lines of run that define the array for later blocks; boot begins with them
 }
 
 // page reads the blocks, with the changes that this host needs.
@@ -32,6 +34,11 @@ func (h *host) page() page {
 			*blocks[i] = strings.NewReplacer(h.changes...).Replace(text)
 		}
 	}
+	p.qemu = regexp.MustCompile(`(?ms)^qemu=\(.*?\)\n`).FindString(p.run)
+	if p.qemu == "" {
+		h.t.Fatalf("the page defines no array qemu in:\n%s", p.run)
+	}
+	p.boot = p.qemu + p.boot
 	return p
 }
 
