@@ -152,8 +152,8 @@ vulncheck:
 generate: bpf-tools
 	go generate ./mknetd/internal/kernel/datapath/bpf
 
-conformance: setup build reference
-	go run ./tests/slow/conformance -compare veth,ptp,bridge > bin/conformance.md
+conformance: setup build
+	go run ./tests/slow/conformance > bin/conformance.md
 	mv bin/conformance.md spec/
 
 manifest:

@@ -24,7 +24,7 @@ func TestMain(m *testing.M) {
 func free(t *testing.T) *hosts {
 	suite.Root(t)
 	var bin string
-	for _, name := range []string{"ptp", "mk-cni", "mknetd"} {
+	for _, name := range []string{"mk-cni", "mknetd"} {
 		bin = filepath.Dir(netlab.Program(t, name))
 	}
 	h, err := newHosts(bin, "")

@@ -80,7 +80,7 @@ var checkItems = []item{
 		})
 		p.ok("CHECK", a, "with all rules")
 		if p.plugin.forget != nil {
-			p.must(p.plugin.forget(p.network, a.id))
+			p.must(p.plugin.forget())
 			p.refused("CHECK", a, "without the reservation of its address")
 		}
 		p.ok("DEL", a, "after the faults")
@@ -221,10 +221,8 @@ func (p *probe) statusUntil(ready bool) {
 // exhaust uses the only address of a small pool.
 func (p *probe) exhaust() attachment {
 	p.need(p.plugin.small != nil, "small address pool")
-	small, err := p.plugin.small(true)
-	p.must(err)
+	p.must(p.plugin.small(true))
 	a := p.attach()
-	a.conf = small
 	p.ok("STATUS", a, "with a free address")
 	a, _ = p.add(a)
 	return a

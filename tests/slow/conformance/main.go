@@ -1,18 +1,16 @@
-// Command conformance checks CNI plugins against the requirements of CNI 1.1.0. It prints a
-// page with a table of numbered items and plugins.
+// Command conformance checks CNI plugins against CNI 1.1.0, and against some stricter rules. It
+// prints a page with a table of numbered items and plugins.
 //
-//	usage: go run ./tests/slow/conformance [-bin FOLDER] [-plugin NAME [-config FILE]]
-//	                                  [-compare NAME,...] [-item N,...]
+//	usage: go run ./tests/slow/conformance [-bin FOLDER] [-plugin NAME [-config FILE]] [-item N,...]
 //
-// It knows the plugins mk-cni, veth (mk-cni for ordinary pods), ptp and bridge; `make
-// conformance` puts them into bin. For another plugin give the path of the program and its
-// configuration. If that is a list, the first plugin is checked.
+// It knows the plugins mk-cni and veth (mk-cni for ordinary pods), and checks both by default.
+// For another plugin give the path of the program and its configuration. If that is a list,
+// the first plugin is checked.
 //
 // Each item runs the plugin like a runtime does, in a private host (network and mount
 // namespaces). It needs root, ip and iptables.
 //
-// exit: 0 the checked plugin, and veth, passed all items; 1 an item failed; 2 the suite
-// could not run
+// exit: 0 no item failed; 1 an item failed; 2 the suite could not run
 package main
 
 import (
@@ -33,7 +31,7 @@ import (
 // versions of the specification, oldest first.
 var versions = []string{"0.3.1", "0.4.0", "1.0.0", "1.1.0"}
 
-// item is one requirement of CNI.
+// item is one rule for a plugin. deviations says where it differs from CNI.
 type item struct {
 	asks  string
 	since string // the first version with it; empty: all
@@ -45,13 +43,12 @@ var items = slices.Concat(parameterItems, addItems, delItems, checkItems, status
 
 func main() {
 	asOther()
-	bin := flag.String("bin", "bin", "folder with mk-cni, mknetd and the reference plugins")
-	plugin := flag.String("plugin", "mk-cni", "the plugin under test: a name, or the path of a program")
+	bin := flag.String("bin", "bin", "folder with mk-cni and mknetd")
+	plugin := flag.String("plugin", "mk-cni,veth", "the plugins under test, comma-separated: names, or the path of a program")
 	config := flag.String("config", "", "configuration of a plugin that the suite does not know")
-	compare := flag.String("compare", "", "also try these, comma-separated")
 	only := flag.String("item", "", "only the items of these numbers, comma-separated")
 	flag.Parse()
-	names := strings.FieldsFunc(*plugin+","+*compare, func(r rune) bool { return r == ',' })
+	names := strings.Split(*plugin, ",")
 	h, err := newHosts(*bin, *config)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "conformance:", err)
@@ -64,8 +61,8 @@ func main() {
 		os.Exit(2)
 	}
 	fmt.Print(page(names, table))
-	for r, c := range table {
-		if c.Outcome == fail && (r.Plugin == names[0] || r.Plugin == "veth") {
+	for _, c := range table {
+		if c.Outcome == fail {
 			os.Exit(1)
 		}
 	}
@@ -240,42 +237,4 @@ func (h *hosts) all(plugins, only []string) (map[run]cell, error) {
 	}
 	wg.Wait()
 	return table, first
-}
-
-// page returns the text of spec/conformance.md.
-func page(plugins []string, table map[run]cell) string {
-	var b strings.Builder
-	fmt.Fprintf(&b, `# CNI conformance
-
-%d requirements of CNI 1.1.0, tried in each of its four versions. "make conformance" writes this page;
-"go run ./tests/slow/conformance -plugin PATH -config FILE" tries a plugin of yours.
-
-mk-cni is the mode for child kernels, veth the one for ordinary pods, both dual stack. Items about IPAM plugins and daemons do not
-apply (n/a) to plugins without them. Some items ask more than CNI, such as a limit for the length of container IDs.
-
-| item | asks | %s |
-|---|---|%s
-`, len(items), strings.Join(plugins, " | "), strings.Repeat("---|", len(plugins)))
-	for i, it := range items {
-		fmt.Fprintf(&b, "| %d | %s |", i+1, it.asks)
-		for _, name := range plugins {
-			by := map[outcome][]string{}
-			for _, v := range versions {
-				if c, ok := table[run{name, i + 1, v, ""}]; ok {
-					by[c.Outcome] = append(by[c.Outcome], v)
-				}
-			}
-			var parts []string
-			for _, o := range []outcome{pass, fail, absent} {
-				if len(by) == 1 && by[o] != nil {
-					parts = append(parts, string(o))
-				} else if by[o] != nil {
-					parts = append(parts, string(o)+" "+strings.Join(by[o], " "))
-				}
-			}
-			fmt.Fprintf(&b, " %s |", strings.Join(parts, ", "))
-		}
-		b.WriteString("\n")
-	}
-	return b.String()
 }

@@ -22,14 +22,14 @@ type plugin struct {
 	name, path  string
 	conf        conf
 	settle      time.Duration // how long the kernel may take to remove things after a call
-	start, stop func() error  // for a daemon or a bridge that the plugin needs
+	start, stop func() error  // for a daemon that the plugin needs
 
-	delegates conf                           // a configuration for an ipam section
-	daemon    func(up bool) error            // starts or stops the plugin's daemon
-	small     func(on bool) (conf, error)    // if on, the pool has only one address
-	forget    func(network, id string) error // deletes the reservation of an address
-	shaped    conf                           // a configuration with traffic shaping
-	unshape   func(p *probe) error           // removes the shaping
+	delegates conf                 // a configuration for an ipam section
+	daemon    func(up bool) error  // starts or stops the plugin's daemon
+	small     func(on bool) error  // if on, the pool has only one address
+	forget    func() error         // deletes the reservations of addresses
+	shaped    conf                 // a configuration with traffic shaping
+	unshape   func(p *probe) error // removes the shaping
 	jam       func(p *probe, a attachment) (undo func() error, err error)
 	children  bool   // its addresses come from childPool
 	refuses   string // a runtimeConfig that the plugin must refuse, as key=value
@@ -38,16 +38,10 @@ type plugin struct {
 
 func nothing() error { return nil }
 
-// find returns a plugin by its name (mk-cni, veth, ptp or bridge), or by the path of the
-// program.
+// find returns a plugin by its name (mk-cni or veth), or by the path of the program.
 func find(name, bin, config string) (*plugin, error) {
-	switch name {
-	case "mk-cni", "veth":
+	if name == "mk-cni" || name == "veth" {
 		return ours(name, bin), nil
-	case "ptp":
-		return reference(bin, conf{"type": "ptp"}, ""), nil
-	case "bridge":
-		return reference(bin, conf{"type": "bridge", "isGateway": true}, "cni"), nil
 	}
 	raw, err := os.ReadFile(config)
 	if err != nil {
@@ -99,7 +93,7 @@ func ours(mode, bin string) *plugin {
 		conf: conf{"type": "mk-cni", "mode": "multikernel", "socket": filepath.Join(m.dir, "mknetd.sock"), "cacheDir": filepath.Join(m.dir, "cache")},
 		stop: func() error { return errors.Join(m.set(false), os.RemoveAll(m.dir)) },
 		// The record contains the address.
-		forget:   func(string, string) error { return m.lose() },
+		forget:   m.lose,
 		unshape:  unshape,
 		jam:      jam,
 		refuses:  "mac=02:00:00:00:00:05",
@@ -114,13 +108,13 @@ func ours(mode, bin string) *plugin {
 	rate := map[string]any{"ingressRate": 8000000, "ingressBurst": 8000000, "egressRate": 8000000, "egressBurst": 8000000}
 	pl.shaped = conf{"capabilities": map[string]any{"bandwidth": true}, "runtimeConfig": map[string]any{"bandwidth": rate}}
 	pl.start = func() error { m.pool = usual; return m.set(true) }
-	pl.small = func(on bool) (conf, error) {
+	pl.small = func(on bool) error {
 		pool := map[bool]string{true: small, false: usual}[on]
 		if pool == m.pool {
-			return pl.conf, nil
+			return nil
 		}
 		m.pool = pool
-		return pl.conf, errors.Join(m.set(false), m.set(true))
+		return errors.Join(m.set(false), m.set(true))
 	}
 	return pl
 }
@@ -171,50 +165,4 @@ func jam(p *probe, _ attachment) (func() error, error) {
 		}, err
 	}
 	return nil, errors.New("the attachment has no chain")
-}
-
-// reference returns a plugin of containernetworking/plugins with host-local addresses and
-// masquerading. A bridge keeps its gateway address, so each configuration needs its own
-// bridge.
-func reference(bin string, main conf, bridge string) *plugin {
-	name := main["type"].(string)
-	subnet := func(number int, ipam map[string]any) conf {
-		c := main.with(conf{"ipMasq": true, "ipam": ipam})
-		if bridge != "" {
-			c["bridge"] = fmt.Sprintf("%s%d", bridge, number)
-		}
-		return c
-	}
-	hostLocal := func(prefix string) map[string]any {
-		return map[string]any{"type": "host-local", "subnet": prefix, "routes": []any{map[string]any{"dst": "0.0.0.0/0"}}}
-	}
-	pl := &plugin{
-		name: name, path: filepath.Join(bin, name), settle: 5 * time.Second, stop: nothing,
-		conf: subnet(0, hostLocal("10.44.1.0/24")), delegates: subnet(1, nil),
-		small: func(bool) (conf, error) { return subnet(2, hostLocal("10.44.101.0/30")), nil },
-		forget: func(network, id string) error {
-			leases, _ := filepath.Glob(filepath.Join("/var/lib/cni/networks", network, "[0-9]*"))
-			for _, f := range leases {
-				if raw, err := os.ReadFile(f); err == nil && strings.HasPrefix(string(raw), id) {
-					return os.Remove(f)
-				}
-			}
-			return fmt.Errorf("host-local has no lease of %s", id)
-		},
-	}
-	pl.start = func() error {
-		for i, gateway := range []string{"10.44.1.1/24", "10.45.0.1/24", "10.44.101.1/30"} {
-			link := fmt.Sprintf("%s%d", bridge, i)
-			if _, err := netlab.Try("ip", "link", "show", link); err == nil || bridge == "" {
-				continue
-			}
-			for _, cmd := range []string{"link add %s type bridge", "link set %s up", "addr add " + gateway + " dev %s"} {
-				if _, err := netlab.Try("ip", strings.Fields(fmt.Sprintf(cmd, link))...); err != nil {
-					return err
-				}
-			}
-		}
-		return nil
-	}
-	return pl
 }

@@ -110,8 +110,7 @@ func (p *probe) cleanUp() {
 		p.removeNamespace(path)
 	}
 	if p.plugin.small != nil {
-		_, err := p.plugin.small(false)
-		p.must(err)
+		p.must(p.plugin.small(false))
 	}
 	p.must(os.RemoveAll(p.scratch))
 }
