@@ -16,6 +16,26 @@
 //
 // The peer cannot make the pump use more memory than the buffers of the session. The frames are
 // described in spec/pump.md.
+//
+// # Threads
+//
+// A session with two lanes is busy while lane 0 carries more than 1 MiB a second (load.go). After
+// [ReserveThreads], lane 1 then has two threads of its own. From Linux 6.12 these get a short time
+// slice, so they preempt the bulk traffic. If lane 1 was silent for long, its first two packets can
+// still wait behind that traffic. A busy session takes up to 0.1 s longer to end. mk-shim uses at
+// most six CPUs, even with a larger GOMAXPROCS, because Go keeps memory for each.
+//
+// While a session is busy, mk-agent has the nice value -15, and its other threads have the policy
+// SCHED_BATCH. Its command inherits neither. Package priority of mk-agent has the reasons.
+//
+// On a message transport each program runs Go code on one thread at a time, because each message
+// would wake a second one. So both directions of a child share one CPU at each end. The receiver reads
+// up to 17 messages with one call, and then sends the packets that they have caused or given credit for.
+//
+// Before each batch, that transport's sender reads up to 512 packets, to find those of other flows.
+// Datagrams of mixed sizes rarely share a frame. So during a flood of them the sender spends most of
+// its time on packets that it drops, and the opposite direction slows too. If the flood is faster
+// than these reads, the TUN drops packets of all flows.
 package pump
 
 import (
