@@ -24,8 +24,8 @@ var runElsewhere = map[string]string{
 	"docs/install.md sh":     "tests/real/callers/readme_test.go",
 	"docs/kubernetes.md sh":  withCluster,
 	"docs/pods.md sh":        withCluster,
-	"spec/go.md go":          "tests/node/docs/go_test.go",
-	"spec/go.md gomod":       "tests/node/docs/go_test.go",
+	"spec/README.md go":      "tests/node/docs/go_test.go",
+	"spec/README.md gomod":   "tests/node/docs/go_test.go",
 
 	"docs/troubleshooting.md sh":     "tests/node/docs/troubleshooting_test.go",
 	"docs/reference/diagnosis.md sh": "tests/node/docs/troubleshooting_test.go",

@@ -37,7 +37,7 @@ func TestPagesNameOneGoVersion(t *testing.T) {
 	}
 }
 
-// buildProgram builds the source of a program in another module, as spec/go.md says.
+// buildProgram builds the source of a program in another module, as spec/README.md says.
 func buildProgram(t *testing.T, source string) string {
 	t.Helper()
 	root, err := filepath.Abs(repository)
@@ -46,7 +46,7 @@ func buildProgram(t *testing.T, source string) string {
 	// `go mod tidy` would copy mknet's requirements, but a private host cannot reach the module proxy.
 	tidied := strings.Replace(netlab.Run(t, "cat", root+"/go.mod"), "module mknet", "module example", 1)
 	for name, text := range map[string]string{
-		"go.mod":  tidied + "\n" + strings.Replace(Blocks(t, root+"/spec/go.md", "", "gomod"), "../mknet", root, 1),
+		"go.mod":  tidied + "\n" + strings.Replace(Blocks(t, root+"/spec/README.md", "", "gomod"), "../mknet", root, 1),
 		"go.sum":  netlab.Run(t, "cat", root+"/go.sum"),
 		"main.go": source,
 	} {
@@ -57,7 +57,7 @@ func buildProgram(t *testing.T, source string) string {
 }
 
 func TestGoProgram(t *testing.T) {
-	program := buildProgram(t, Blocks(t, repository+"/spec/go.md", "", "go"))
+	program := buildProgram(t, Blocks(t, repository+"/spec/README.md", "", "go"))
 	netlab.Uplink(t, 1500)
 	install(t)
 	netlab.Contains(t, netlab.Run(t, program), "0 endpoints")

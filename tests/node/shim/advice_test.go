@@ -60,7 +60,7 @@ var advices = []advice{
 		return r.lastCause != "gone"
 	}},
 	{
-		"stop if a newer boot has the endpoint. Otherwise UNBIND the sandbox in its `binding`, and start another shim",
+		"stop if a newer boot has the endpoint. Otherwise UNBIND the sandbox generation in its `binding`, and start another shim",
 		func(t *testing.T, r *runtime) bool {
 			if r.n.Endpoint(t, r.ep.Generation).Binding.Generation == r.newestBoot {
 				return false
