@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/reference.md lists all metrics.
+# Alert rules for Prometheus. docs/reference/metrics.md lists all metrics.
 groups:
 - name: mknet
   rules:

@@ -63,7 +63,7 @@ type CountersReply struct {
 }
 
 // PathCount counts the frames that the eBPF programs sent one way for an ordinary pod. It
-// includes the time without mknetd. docs/troubleshooting.md names the outcomes. A frame that
+// includes the time without mknetd. docs/reference/diagnosis.md names the outcomes. A frame that
 // is cut later (GSO) counts as one. Bytes include the Ethernet header.
 type PathCount struct {
 	Outcome string `json:"outcome"` // "peer", "stack", "drop-address", ...

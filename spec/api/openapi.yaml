@@ -361,7 +361,7 @@ paths:
   /v1/flows:
     post:
       operationId: flows
-      summary: a page of allowed and denied flows, see docs/reference.md
+      summary: a page of allowed and denied flows, see docs/reference/metrics.md
       x-remote: true
       requestBody:
         required: true
@@ -378,7 +378,7 @@ paths:
   /metrics:
     get:
       operationId: metrics
-      summary: metrics for Prometheus, see docs/reference.md
+      summary: metrics for Prometheus, see docs/reference/metrics.md
       x-remote: true
       responses:
         "200":
@@ -948,7 +948,7 @@ components:
         private: {type: boolean, description: "a rule for the name needs 'private: true'"}
         expiresAt: {type: string, format: date-time, description: "for new connections"}
     PathCount:
-      description: "Frames that the eBPF programs sent one way for an ordinary pod. The total includes the time without mknetd. docs/troubleshooting.md names the outcomes. A frame that is cut later (GSO) counts as one. Bytes include the Ethernet header."
+      description: "Frames that the eBPF programs sent one way for an ordinary pod. The total includes the time without mknetd. docs/reference/diagnosis.md names the outcomes. A frame that is cut later (GSO) counts as one. Bytes include the Ethernet header."
       type: object
       required: [bytes, outcome, packets]
       properties:

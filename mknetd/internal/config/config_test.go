@@ -267,7 +267,11 @@ func TestKeysAreDocumented(t *testing.T) {
 		if !v.IsZero() && !isGroup(v) || name == "log.level" {
 			value = strings.ToLower(strings.Trim(fmt.Sprint(v), "[]"))
 		}
-		table += fmt.Sprintf("| `%s` | %s | `%s` | %s |\n", name, value, example, doc)
+		shown := "`" + example + "`"
+		if example == value {
+			shown = ""
+		}
+		table += fmt.Sprintf("| `%s` | %s | %s | %s |\n", name, value, shown, doc)
 	})
 	if _, err := parse("examples", []byte(examples), nil); err != nil {
 		t.Errorf("%v in\n%s", err, examples)

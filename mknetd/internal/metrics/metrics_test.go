@@ -174,7 +174,7 @@ func TestTableIsDocumented(t *testing.T) {
 	for _, m := range Table {
 		table += fmt.Sprintf("| `%s` | %s | %s | %s | %s |\n", m.Name, m.Kind, strings.Join(m.Labels, ", "), cmp.Or(m.Bound, "1"), m.Help)
 	}
-	docs.Section(t, "reference.md", "metrics", table)
+	docs.Section(t, "reference/metrics.md", "metrics", table)
 }
 
 func TestListener(t *testing.T) {

@@ -1,5 +1,5 @@
 // Package metrics exports Prometheus metrics of mknetd and serves health and readiness.
-// It defines names, labels and their limits (docs/reference.md); the engine and the API
+// It defines names, labels and their limits (docs/reference/metrics.md); the engine and the API
 // server provide the values. A scrape never waits for kernel work.
 package metrics
 
@@ -26,7 +26,7 @@ type Metric struct {
 }
 
 // Table lists all metrics of mknetd, sorted by name. The Go runtime and the process
-// have more (go_..., process_...). A test compares the table with docs/reference.md and
+// have more (go_..., process_...). A test compares the table with docs/reference/metrics.md and
 // with the exported metrics.
 var Table = []Metric{
 	{"mknet_api_call_duration_seconds", Histogram, []string{"route"}, "Duration of API calls, including time in the queue. Streams do not count.", "route: about 25, buckets: 8"},

@@ -14,10 +14,10 @@ import (
 	"mknet/tests/lab/node"
 )
 
-// documented returns the names in the table of docs/reference.md.
+// documented returns the names in the table of docs/reference/metrics.md.
 func documented(t *testing.T) map[string]bool {
 	t.Helper()
-	text, err := os.ReadFile("../../../docs/reference.md")
+	text, err := os.ReadFile("../../../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +31,7 @@ func documented(t *testing.T) map[string]bool {
 // wantDocumentedSeries checks the gauges and counters for which the table has an exact number.
 func wantDocumentedSeries(t *testing.T, metrics string) {
 	t.Helper()
-	text, err := os.ReadFile("../../../docs/reference.md")
+	text, err := os.ReadFile("../../../docs/reference/metrics.md")
 	netlab.Must(t, err)
 	row := regexp.MustCompile(`(?m)^\| .(mknet_\w+). \| (?:gauge|counter) \|[^|]*\| (?:\w+: )?(\d+) \|`)
 	for _, m := range row.FindAllStringSubmatch(string(text), -1) {

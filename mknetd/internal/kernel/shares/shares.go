@@ -1,7 +1,7 @@
 // Package shares divides the host's conntrack table and its NAT ports among the endpoints.
 // No rule counts flows, so a new flow costs the same however many there are. Instead the
 // Keeper reads the table when it has grown, and acts only if a resource runs short. It never
-// touches an entry that no endpoint has begun. See docs/reference.md.
+// touches an entry that no endpoint has begun. See docs/reference/limits.md.
 package shares
 
 import (
