@@ -81,7 +81,27 @@ func readCommands(t *testing.T, program string, path []string, purpose string) (
 	for _, sub := range helpCommand.FindAllStringSubmatch(help, -1) {
 		all = append(all, readCommands(t, program, slices.Concat(path, strings.Fields(sub[1])), sub[2])...)
 	}
+	if slices.Equal(path, []string{"completion"}) {
+		return []commandHelp{mergeShells(t, all, purpose)}
+	}
 	return all
+}
+
+// mergeShells makes one entry of the subcommands of completion, which differ only in their name.
+func mergeShells(t *testing.T, all []commandHelp, purpose string) commandHelp {
+	var shells []string
+	for _, c := range all {
+		shells = append(shells, strings.TrimPrefix(c.usage, "completion "))
+		if !slices.Equal(c.flags, all[0].flags) {
+			t.Errorf("%s has other flags than %s", c.name, all[0].name)
+		}
+	}
+	return commandHelp{
+		name:    "completion",
+		usage:   "completion " + strings.Join(shells, "|"),
+		purpose: purpose,
+		flags:   all[0].flags,
+	}
 }
 
 // parseFlags reads pflag's list. It fails if a description states a default, and pflag has appended another one.
@@ -109,6 +129,21 @@ func commandsWith(f flagHelp, all []commandHelp) (names []string) {
 	return names
 }
 
+// isGlobal reports whether most commands have the flag. The page names such a flag only once.
+func isGlobal(f flagHelp, all []commandHelp) bool {
+	users := len(commandsWith(f, all))
+	return users > 1 && users > len(all)/2
+}
+
+func commandsWithout(f flagHelp, all []commandHelp) (names []string) {
+	for _, c := range all {
+		if !slices.Contains(c.flags, f) {
+			names = append(names, c.name)
+		}
+	}
+	return names
+}
+
 func codeList(words []string) string { return "`" + strings.Join(words, "`, `") + "`" }
 
 func writeCommand(page *strings.Builder, program string, c commandHelp, all []commandHelp) {
@@ -117,6 +152,7 @@ func writeCommand(page *strings.Builder, program string, c commandHelp, all []co
 		switch {
 		case f.overridesKey():
 			keys = append(keys, f.name)
+		case isGlobal(f, all): // writeSharedFlags has it
 		case len(commandsWith(f, all)) > 1:
 			shared = append(shared, f.name)
 		default:
@@ -131,7 +167,7 @@ func writeCommand(page *strings.Builder, program string, c commandHelp, all []co
 	if len(shared) > 0 {
 		fmt.Fprintf(page, "- [Shared](#shared-flags-of-%s): %s\n", program, codeList(shared))
 	}
-	if len(c.flags) > 0 {
+	if len(own)+len(keys)+len(shared) > 0 {
 		page.WriteString("\n")
 	}
 }
@@ -147,8 +183,8 @@ func writeSharedFlags(page *strings.Builder, program string, all []commandHelp) 
 				continue
 			}
 			group := codeList(users)
-			if len(users) > len(all)/2 {
-				group = "most commands"
+			if isGlobal(f, all) {
+				group = "all commands except " + codeList(commandsWithout(f, all))
 			}
 			if items[group] == "" {
 				groups = append(groups, group)
