@@ -7,6 +7,22 @@
 // (services.go), system calls (filter.go), and inherited descriptors (descriptors.go). Strict mode
 // also closes the fourth: files that the user runs later (strict.go). The command can also be the launcher
 // of a child kernel, which then gets these files (vmm.go).
+//
+// # The files of a strict job
+//
+// plan.For turns the flags and the facts of the host into a table. Each row marks one path as hidden, read-only,
+// overlaid, writable or absent; the golden files of package plan are examples. The packages gitguard and secrets only
+// supply rows, and a step that runs when the job exits. files.go lists the stages. Three rules shape them:
+//
+//   - A failed copy must not lose a file. So the job writes directly to the directory in which its changes are saved.
+//   - The kernel does not tell who wrote a file. So the job gets a private overlay wherever run must distinguish its
+//     writes from the user's. Elsewhere run changes nothing: it warns, or fails the job.
+//   - The kernel drops a mount if the host replaces its file. So the sandbox watches the directory, and applies the
+//     rows again.
+//
+// Two file servers export these files to a child. The agent mounts the writable paths from the server that does not
+// cache (mk-agent/internal/mounts/host.go). A seccomp filter tells the sandbox if a server runs out of descriptors, or
+// opens a database (vmm_watch.go).
 package sandbox
 
 import (

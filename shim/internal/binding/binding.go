@@ -1,5 +1,5 @@
 // Package binding gets the TUN of an endpoint from mknetd and gives it back: BIND, ATTACH,
-// UNBIND. It compares all answers of mknetd with the request. CONTRIBUTING.md walks through a session.
+// UNBIND. It compares all answers of mknetd with the request. ARCHITECTURE.md has the steps of a session.
 package binding
 
 import (

@@ -1,6 +1,6 @@
 // Package firewall owns all iptables and ip6tables rules of mknet: shared rules (static.go), which
 // use the device group of a link, and a few rules for each child (endpoint.go). Pods
-// need no own rules. ARCHITECTURE.md explains the rules.
+// need no own rules. docs/reference/diagnosis.md lists the chains.
 //
 // The package never lets iptables-nft print a whole table, because it cannot print some rules
 // of other programs.

@@ -9,6 +9,23 @@
 //	store/            the files
 //
 // This package joins them. It also checks new networks, and changes their lists.
+//
+// # The start of a container
+//
+//  1. dockerd calls the driver's socket. podman runs mknetd as the plugin /usr/lib/netavark/mknet, which passes the
+//     call to the same socket.
+//  2. wanted.For works out lists, routes and ports from the container's networks. Package members runs an ADD with the
+//     engine's address, and applies that state. dockerd moves the link into the container itself (docker/link.go).
+//  3. The policy opens the network's subnet. An ip rule with the preference 101 makes the subnet's unused addresses
+//     unreachable, because the default route would lead them to other machines. Packets between two networks take no
+//     shortcut, so the firewall sees them.
+//  4. The nft table mknet-dns in the container redirects queries to a relay (names/dockerdns). The relay answers for
+//     the network's containers, and sends other queries to the DNS proxy.
+//  5. The record has the published ports, and the shared chain MKNET_PORTS follows the records. Package loopback
+//     relays [::1] and localhost:PORT. The container's table mknet-host redirects the host's addresses to that relay.
+//
+// Both engines can drop a container without calling the driver. So every 2 s, package members removes each container
+// that has lost its namespace.
 package containers
 
 import (
