@@ -17,9 +17,9 @@ const (
 
 // Names configures the resolver for rules with domain names.
 type Names struct {
-	Servers []string      `json:"servers" example:"[192.0.2.53, '127.0.0.1:5353']" doc:"DNS servers that the resolver asks (default: resolver.nameservers, else those of /etc/resolv.conf; in Kubernetes the cluster's)"`
+	Servers []string      `json:"servers" example:"[192.0.2.53, '127.0.0.1:5353']" doc:"DNS servers that the DNS proxy asks (default: resolver.nameservers, else those of /etc/resolv.conf; in Kubernetes the cluster's)"`
 	Keep    time.Duration `json:"keep" example:"10m" doc:"how long a resolved address stays open for new connections, if its TTL is shorter"`
-	Rate    int           `json:"rate" example:"2000" doc:"queries per second that one endpoint may send to the resolver (0: no limit; in Kubernetes the default is 8000)"`
+	Rate    int           `json:"rate" example:"2000" doc:"queries per second that one endpoint may send to the DNS proxy (0: no limit; in Kubernetes the default is 8000)"`
 }
 
 // applyClusterRate changes the default of names.rate for a node of a cluster.

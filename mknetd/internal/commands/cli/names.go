@@ -18,24 +18,24 @@ import (
 	"mknet/mknetd/internal/names/resolver"
 )
 
-const namesHelp = `Names runs the resolver. If an endpoint's policy has domain names, the resolver
-answers its DNS queries, and opens the addresses in the replies. Without the resolver,
+const namesHelp = `Names runs the DNS proxy. If an endpoint's policy has domain names, the proxy
+answers its DNS queries, and opens the addresses in the replies. Without the proxy,
 no name opens. Run it beside serve, with the same configuration. It keeps working
-while serve restarts.
+while serve restarts. Messages and metrics call it the resolver.
 
-SIGHUP loads the program and the configuration again. A second resolver takes over
+SIGHUP loads the program and the configuration again. A second proxy takes over
 from a running one. Neither loses a query.
 
 If you give serve flags for pools, directories or Kubernetes, repeat them here.
 
-Exit status: 0 stopped, or --check found no error; 1 the resolver failed; 2 wrong
+Exit status: 0 stopped, or --check found no error; 1 the proxy failed; 2 wrong
 arguments or configuration.`
 
 func (p *Program) namesCommand() *cobra.Command {
 	var files subcmd.ConfigFlags
 	var check bool
 	cmd := &cobra.Command{
-		Use: "names", Short: "run the DNS resolver for rules with domain names", Args: cobra.NoArgs, Long: namesHelp,
+		Use: "names", Short: "run the DNS proxy for rules with domain names", Args: cobra.NoArgs, Long: namesHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			origin := resolver.Origin{Version: p.Version, Source: files.Source(cmd)}
 			cfg, err := files.Load(cmd)
