@@ -58,7 +58,7 @@ func newNetwork(o options, log *slog.Logger) (*network, error) {
 		return nil, &coded{exitUsage, err}
 	}
 	if n.address.Multikernel() {
-		runtime.GOMAXPROCS(1) // each message would wake a second thread, see "Threads" in spec/pump.md
+		runtime.GOMAXPROCS(1) // each message would wake a second thread, see "Threads" in package pump
 	}
 	if len(o.allowCIDs) > 0 {
 		n.options.AllowedCIDs = nil

@@ -99,7 +99,7 @@ func run(o options) (err error) {
 		return err
 	}
 	if agent, err := transport.Parse(cfg.Agent); err == nil && agent.Multikernel() {
-		runtime.GOMAXPROCS(1) // each message would wake a second thread, see "Threads" in spec/pump.md
+		runtime.GOMAXPROCS(1) // each message would wake a second thread, see "Threads" in package pump
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
 	defer stop()

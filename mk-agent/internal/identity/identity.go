@@ -1,5 +1,5 @@
 // Package identity reads the child's identity and token from two files or from the kernel
-// command line, as the trust section of spec/pump.md says. The agent reads them again for
+// command line, as section 3 of spec/pump.md says. The agent reads them again for
 // every peer, because a restored snapshot or a clone may have got others.
 package identity
 

@@ -27,8 +27,7 @@ var runElsewhere = map[string]string{
 	"spec/README.md go":      "tests/node/docs/go_test.go",
 	"spec/README.md gomod":   "tests/node/docs/go_test.go",
 
-	"docs/troubleshooting.md sh":     "tests/node/docs/troubleshooting_test.go",
-	"docs/reference/diagnosis.md sh": "tests/node/docs/troubleshooting_test.go",
+	"docs/troubleshooting.md sh": "tests/node/docs/troubleshooting_test.go",
 
 	"docs/docker.md sh":           withEngines,
 	"docs/reference/docker.md sh": withEngines,

@@ -14,16 +14,20 @@ import (
 )
 
 func TestPagesNameOneGoVersion(t *testing.T) {
-	const script = repository + "/scripts/go-faults.sh"
-	version := regexp.MustCompile(`wanted=(\S+)`).FindStringSubmatch(read(t, script))[1]
+	version := regexp.MustCompile(`(?m)^go (\S+)`).FindStringSubmatch(read(t, repository+"/go.mod"))[1]
 	netlab.Contains(t, read(t, repository+"/README.md"), "Go "+version)
 	for _, page := range sources(t, ".md") {
 		for _, named := range regexp.MustCompile(`Go 1\.\d+\.\d+`).FindAllString(read(t, page), -1) {
 			if named != "Go "+version {
-				t.Errorf("%s names %s, want Go %s", page, named, version)
+				t.Errorf("%s names %s, but go.mod needs Go %s", page, named, version)
 			}
 		}
 	}
+}
+
+func TestDistWarnsOfAnOldGo(t *testing.T) {
+	const script = repository + "/scripts/go-faults.sh"
+	version := regexp.MustCompile(`wanted=(\S+)`).FindStringSubmatch(read(t, script))[1]
 	dir := t.TempDir()
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 	for installed, warns := range map[string]bool{

@@ -40,7 +40,7 @@ func TestReadme(t *testing.T) {
 
 // TestContainersPage also needs nerdctl.
 func TestContainersPage(t *testing.T) {
-	followPages(t, docs.Excerpt(t, installPage, "## Install from source"), containersPage)
+	followPages(t, docs.Excerpt(t, readme, "## Install"), containersPage)
 }
 
 // followPages runs the commands of the pages, checks their output, and removes mknet. The first page must

@@ -35,7 +35,7 @@ func TestJobsOfTheManual(t *testing.T) {
 	h.wait(0, "1000\n", "the page of the site")
 	h.start(block("Be root in the child"))
 	h.wait(0, "uid=0(root)")
-	h.start(block("Send a job"))
+	h.start(h.page().qemu + block("Send a job"))
 	h.wait(0)
 	h.do("seq 1000 | cmp - <(zcat numbers.gz)")
 }
