@@ -29,8 +29,9 @@ for folder in docs docs/reference spec; do # an earlier release may have had oth
 done
 # The pages keep their paths, so that their links work.
 for page in *.md docs/*.md docs/reference/*.md docs/*.svg docs/pictures/*.svg spec/*.md spec/api/openapi.yaml \
-	tests/bench/README.md tests/slow/multikernel/README.md shim/examples/runtime.sh shim/examples/runtime/main.go \
-	deploy/*.yaml deploy/chart/values.yaml deploy/haproxy.cfg deploy/kernel.config; do
+	tests/README.md tests/*/README.md tests/*/*/README.md mknetd/internal/kernel/datapath/POLICY.md \
+	shim/examples/runtime.sh shim/examples/runtime/main.go \
+	deploy/*.yaml deploy/chart/values.yaml deploy/haproxy.cfg deploy/kernel.config deploy/mknetd.service; do
 	install -D -m 644 "$page" "$to$prefix/share/doc/mknet/$page"
 done
 install -D -m 644 -t "$to$prefix/share/man/man8" deploy/man/*.8

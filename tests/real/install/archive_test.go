@@ -54,12 +54,13 @@ func TestUpgradeReplacesTheManual(t *testing.T) {
 	run(t, "install.sh", true)
 	wantMissing(t, former...)
 
-	for folder, someLink := range map[string]string{manual: "](pictures/", manual + "reference/": "](../"} {
-		pages := netlab.Output(t, "sh", "-c", "cat "+folder+"*.md")
-		netlab.Contains(t, pages, someLink)
-		for _, link := range regexp.MustCompile(`\]\(([^):#]+)[#)]`).FindAllStringSubmatch(pages, -1) {
-			if _, err := os.Stat(folder + link[1]); err != nil {
-				t.Errorf("a link of the installed manual leads nowhere: %v", err)
+	pages := strings.Fields(netlab.Output(t, "find", manual+"..", "-name", "*.md"))
+	netlab.Contains(t, strings.Join(pages, "\n"), "/README.md", "/spec/runtime.md", "/docs/reference/host.md")
+	link := regexp.MustCompile(`\]\(([^):#]+)[#)]`)
+	for _, page := range pages {
+		for _, found := range link.FindAllStringSubmatch(netlab.Output(t, "cat", page), -1) {
+			if _, err := os.Stat(filepath.Join(filepath.Dir(page), found[1])); err != nil {
+				t.Errorf("a link of the installed %s leads nowhere: %v", filepath.Base(page), err)
 			}
 		}
 	}
