@@ -21,7 +21,8 @@ func TestChildOfTheReadme(t *testing.T) {
 	}
 	const unresolved = 6 // curl's status
 	h.start(strings.NewReplacer(h.changes...).Replace(blocks[0]))
-	h.wait(unresolved, "the page of the site", "Could not resolve host: example.com", "mknetd: denied:", "--allow example.com")
+	h.wait(unresolved, "the page of the site", "Could not resolve host: example.com",
+		"mknetd: denied:", "--allow example.com")
 }
 
 func TestJobsOfTheManual(t *testing.T) {
