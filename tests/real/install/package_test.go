@@ -15,7 +15,7 @@ func TestPackage(t *testing.T) {
 DPKG_DEB_COMPRESSOR_LEVEL=0 ../../../scripts/deb.sh ../../.. 1.0 "$0" /run/mknet.deb
 [[ $(dpkg-deb --field /run/mknet.deb Suggests) == *", qemu-system-"@(x86|arm)", virtiofsd "*"linux-image-cloud-$0 "* ]]
 mkdir /run/dpkg
-dpkg() { command dpkg --admindir /run/dpkg --log /dev/null --force-depends "$@"; }
+dpkg() { command dpkg --admindir /run/dpkg --log /dev/null --force-depends --path-include '*' "$@"; }
 enabled=/etc/systemd/system/multi-user.target.wants/mknetd.service
 gone() { [ -z "$(find /etc/mknetd /etc/systemd /var/lib/mknet* /var/lib/systemd /opt -name '*mknet*' 2>/dev/null)" ]; }
 
