@@ -5,6 +5,9 @@ import (
 	"os"
 	"testing"
 
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 )
@@ -37,6 +40,35 @@ func TestNamespaceOfADamagedRecordTakesANewChild(t *testing.T) {
 			n.Start(t)
 			n.Connect(t, &node.Workload{Namespace: n.Boot(t, again, "1").Namespace})
 			n.Connect(t, &node.Workload{Namespace: n.Boot(t, neighbour, "1").Namespace})
+		})
+	}
+}
+
+// mknetd would put a removed rule back at once, so the test listens to the kernel.
+func TestSecondAttachmentKeepsTheRulesOfTheFirst(t *testing.T) {
+	n := node.NewDual(t)
+	for _, kind := range node.Kinds() {
+		n.Run(t, kind, func(t *testing.T) {
+			first := n.BootWorkload(t, kind, "first", nil)
+			var reports *nl.NetlinkSocket
+			var err error
+			first.Sandbox.Do(t, func() {
+				reports, err = nl.Subscribe(unix.NETLINK_ROUTE, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV6_RULE)
+			})
+			netlab.Must(t, err)
+			defer reports.Close()
+
+			second := n.Add(t, "second", first.Sandbox, "eth1")
+			for added := 0; added < len(second.IPs()); { // its own rules come after the search for leftovers
+				messages, _, err := reports.Receive()
+				netlab.Must(t, err)
+				for _, m := range messages {
+					if m.Header.Type == unix.RTM_DELRULE {
+						t.Fatal("the second ADD has removed a routing rule")
+					}
+					added++
+				}
+			}
 		})
 	}
 }

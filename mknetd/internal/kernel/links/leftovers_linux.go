@@ -3,9 +3,7 @@ package links
 import (
 	"context"
 	"fmt"
-	"slices"
 
-	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/linux/netns"
@@ -22,38 +20,42 @@ func (h *Host) RemoveLeftovers(ctx context.Context, ns *netns.Namespace, recorde
 		return fmt.Errorf("list links: %w", err)
 	}
 	living := map[endpoint.Generation]bool{}
-	peers := map[string]bool{}
+	tables := map[int]bool{}
 	for _, ep := range recorded {
 		living[ep.Generation] = true
-		peers[ep.PeerLink] = true
+		tables[int(ep.RouteTable)] = true
 	}
 	for _, l := range all {
 		if g, ours := markOf(l); ours && l.Type() == "veth" {
 			living[g] = true
-			peers[l.Attrs().Name] = true
 		}
 	}
-	left := slices.DeleteFunc(all, func(l netlink.Link) bool {
+	livingLinks := map[string]bool{}
+	for _, l := range all { // links go first, because without its rule a child could use the main table
 		g, ours := markOf(l)
-		return !ours || living[g] || l.Type() != "tuntap"
-	})
-	for _, l := range left { // first, because without its rule a child could use the main table
-		if err := unless(unix.ENODEV, s.route.LinkDel(l)); err != nil {
-			return fmt.Errorf("delete the leftover link %s: %w", l.Attrs().Name, err)
+		switch {
+		case !ours:
+		case living[g]:
+			livingLinks[l.Attrs().Name] = true
+		case l.Type() == "tuntap":
+			if err := unless(unix.ENODEV, s.route.LinkDel(l)); err != nil {
+				return fmt.Errorf("delete the leftover link %s: %w", l.Attrs().Name, err)
+			}
 		}
 	}
-	return s.removeTablesExcept(ctx, peers)
+	return s.removeTablesExcept(ctx, tables, livingLinks)
 }
 
-// removeTablesExcept removes the rules and routes of the children's tables that belong to none of these veths.
-func (s nsHandle) removeTablesExcept(ctx context.Context, peers map[string]bool) error {
+// removeTablesExcept removes the rules and routes of the children's tables. It keeps these tables, and those that
+// route for these links.
+func (s nsHandle) removeTablesExcept(ctx context.Context, tables map[int]bool, links map[string]bool) error {
 	rules, err := s.rules()
 	if err != nil {
 		return err
 	}
 	for _, r := range rules {
 		ofChild := r.Protocol == Protocol && r.IifName != "" && r.Table >= RouteTableBase
-		if !ofChild || peers[endpoint.PeerLink(r.Table-RouteTableBase)] {
+		if !ofChild || tables[r.Table] || links[r.IifName] {
 			continue
 		}
 		family := endpoint.IPv4
