@@ -60,13 +60,22 @@ func (n *Node) BootAlone(t testing.TB, ep endpoint.Endpoint, generation string) 
 	return c
 }
 
-// passMarkers pings the gateway, which no policy forbids, on both lanes of the pump. Fragments
-// take the bulk lane.
-func (c *Child) passMarkers() (err error) {
+// passMarkers waits for the packets in the pump, if that runs.
+func (c *Child) passMarkers() error {
+	return passPump(c.Namespace, c.Endpoint, func() bool { return c.Shim != nil && !c.Shim.Ended() && !c.Agent.Ended() })
+}
+
+// RelayPump lets netlab.Flush wait for the pump of a child that the test has not started by Boot.
+func RelayPump(t testing.TB, child *netlab.Namespace, ep endpoint.Endpoint) {
+	netlab.Relay(t, func() error { return passPump(child, ep, func() bool { return true }) })
+}
+
+// passPump pings the gateway, which no policy forbids, on both lanes of the pump. Fragments take the bulk lane.
+func passPump(child *netlab.Namespace, ep endpoint.Endpoint, runs func() bool) (err error) {
 	process.Until(Patience, func() bool {
 		err = nil
-		if c.Shim != nil && !c.Shim.Ended() && !c.Agent.Ended() {
-			err = errors.Join(netlab.Echo(c.Namespace, c.Endpoint.Gateway, 0), netlab.Echo(c.Namespace, c.Endpoint.Gateway, c.Endpoint.MTUBytes))
+		if runs() {
+			err = errors.Join(netlab.Echo(child, ep.Gateway, 0), netlab.Echo(child, ep.Gateway, ep.MTUBytes))
 		}
 		return err == nil
 	})

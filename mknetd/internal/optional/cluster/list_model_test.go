@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/procfs"
 	dns "golang.org/x/net/dns/dnsmessage"
 
+	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/process"
@@ -247,6 +248,7 @@ func startListUsers(t *testing.T, n *node.Node) []listUser {
 	child := startJob(t, n, dir, "child", slices.Concat([]string{"child", "run", "child"}, flags,
 		[]string{"--agent", "unix://" + dir + "/agent.sock"},
 		[]string{"--", "../../../../tests/node/child/testdata/vmm.sh", "{cmdline}"}))
+	node.RelayPump(t, child, endpoint.Find(n.List(t), "child")[0])
 	vm := n.BootWorkload(t, "tap", "vm", node.Keys{"list": node.Keys{"entries": []string{firstEntry, "!" + firstDenial}}})
 	return []listUser{
 		{command, "command", []string{"command"}},
