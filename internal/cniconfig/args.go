@@ -67,6 +67,8 @@ func ParseArgs(s string) (Args, []Problem) {
 		case strings.HasPrefix(key, "TC_REDIRECT_TAP_"): // for the plugin tc-redirect-tap behind mk-cni
 		case plain(key) == "egressdefault", plain(key) == "policy" && mentionsRules(value):
 			fault(key, value, misplaced)
+		case isAllowList(key, value):
+			fault(key, value, misplacedList)
 		case key == "MAC":
 			a.MAC, err = parseMAC(value)
 		case key == "IP":

@@ -1,7 +1,7 @@
 package cniconfig
 
 // An endpoint without its policy is open. So mk-cni refuses input that seems to be meant as a
-// policy, even in places where it ignores other slips.
+// policy or an allow list, even in places where it ignores other slips.
 
 import (
 	"encoding/json"
@@ -14,8 +14,9 @@ import (
 )
 
 const (
-	misplaced = `has no effect here, so the endpoint could stay open: put the rules into mk-cni's key "policy", or into runtimeConfig.policy`
-	unset     = "would leave the endpoint open: give it a value, or leave the key out"
+	misplaced     = `has no effect here, so the endpoint could stay open: put the rules into mk-cni's key "policy", or into runtimeConfig.policy`
+	misplacedList = `has no effect here, so the endpoint could stay open: move it to mk-cni's key "list"`
+	unset         = "would leave the endpoint open: give it a value, or leave the key out"
 
 	// searchDepth reaches args.cni.NAME.egressDefault. Each level reads its text again.
 	searchDepth = 3
@@ -54,6 +55,9 @@ func (p *parser) checkConfinement(m member) {
 		}
 	case "capabilities":
 		for _, c := range m.members() {
+			if isAllowList(c.key, string(c.raw)) {
+				p.add(types.ErrInvalidNetworkConfig, "capabilities."+clip(c.key), c.raw, misplacedList)
+			}
 			// Runtimes compare the name exactly, and pass nothing on without a match.
 			exact := c.key == "policy" && string(c.raw) == "true"
 			if strings.EqualFold(c.key, "policy") && !exact && string(c.raw) != "false" && p.Runtime.Policy == "" {
@@ -74,7 +78,7 @@ func (p *parser) checkConfinement(m member) {
 	}
 }
 
-// findMisplaced spares the labels and keys of other programs that are only called "policy".
+// findMisplaced spares the labels and keys of other programs that are only called "policy" or "list".
 func (p *parser) findMisplaced(path string, parent member, depth int) {
 	ours := strings.EqualFold(path, "args") || strings.EqualFold(path, "args.cni")
 	for _, m := range parent.members() {
@@ -84,6 +88,8 @@ func (p *parser) findMisplaced(path string, parent member, depth int) {
 		case plain(m.key) == "egressdefault",
 			policyKey.meant(m.key) != "" && (mentionsRules(string(m.raw)) || ours && (m.isNull() || m.raw[0] == '{')):
 			p.add(types.ErrInvalidNetworkConfig, key, m.raw, misplaced)
+		case isAllowList(m.key, string(m.raw)):
+			p.add(types.ErrInvalidNetworkConfig, key, m.raw, misplacedList)
 		case depth > 1:
 			p.findMisplaced(key, m, depth-1)
 		}
@@ -92,8 +98,18 @@ func (p *parser) findMisplaced(path string, parent member, depth int) {
 
 // mentionsRules recognizes a policy in JSON or YAML, also inside a string.
 func mentionsRules(text string) bool {
-	text = strings.NewReplacer(`"`, "", `\`, "", " ", "").Replace(strings.ToLower(text))
+	text = unquoted(text)
 	return strings.Contains(text, "egress:") || strings.Contains(text, "ingress:") || strings.Contains(text, "egressdefault:")
+}
+
+// isAllowList recognizes the key "list" with its entries, in JSON or YAML, also inside a string.
+func isAllowList(key, value string) bool {
+	return listKey.meant(key) != "" && strings.Contains(unquoted(value), "entries:")
+}
+
+// unquoted returns text in lower case, without quotes, backslashes and spaces.
+func unquoted(text string) string {
+	return strings.NewReplacer(`"`, "", `\`, "", " ", "").Replace(strings.ToLower(text))
 }
 
 func (m member) isNull() bool { return string(m.raw) == "null" }

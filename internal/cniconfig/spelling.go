@@ -40,6 +40,7 @@ var (
 	// The runtime may have no value for a capability. But an endpoint without its policy is open.
 	capabilityKeys = nested{keys: []string{"bandwidth", "dns", "ips", "ipRanges", "mac"}, shared: true}
 	policyKey      = nested{keys: []string{"policy"}, shared: true, refuses: true}
+	listKey        = nested{keys: []string{"list"}}
 )
 
 // checkSpelling looks at the nested objects of a top-level key. tap, guest and runtimeConfig

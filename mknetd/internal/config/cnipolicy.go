@@ -29,7 +29,18 @@ func CheckListsOf(network string) error {
 	return nil
 }
 
-// CheckListPolicy returns an error if a CNI list has a policy that does not reach mk-cni. mk-cni
+// confinement is a key of mk-cni's entry without which an endpoint is open.
+type confinement struct {
+	key, noun string
+	fields    []string // they tell it from another plugin's key of that name
+}
+
+var confinements = []confinement{
+	{key: "policy", noun: "a policy", fields: []string{"egressDefault", "egress", "ingress", "spec"}},
+	{key: "list", noun: "an allow list", fields: []string{"entries"}},
+}
+
+// CheckListPolicy returns an error if a CNI list has a policy or an allow list that does not reach mk-cni. mk-cni
 // cannot notice that: a runtime gives it only its own entry, with the last of repeated keys.
 func CheckListPolicy(text []byte) error {
 	var list map[string]any
@@ -39,29 +50,31 @@ func CheckListPolicy(text []byte) error {
 	if first < 0 {
 		return nil
 	}
-	for _, err := range repeated {
-		if field, ok := errors.AsType[strict.FieldError](err); ok && strings.HasPrefix(field.FieldPath(), fmt.Sprintf("plugins[%d].policy", first)) {
-			return fmt.Errorf("loses a policy: %w; keep one of them", err)
-		}
-	}
-	const cure = `move it to the key "policy" of mk-cni's entry`
 	ours := plugins[first]
-	switch other := slices.IndexFunc(plugins, hasPolicy); {
-	case hasPolicy(ours):
-	case hasPolicy(list) || hasPolicy(list["runtimeConfig"]):
-		return errors.New(`loses a policy, which stands beside "plugins": ` + cure)
-	case other >= 0:
-		return fmt.Errorf("loses a policy, which belongs to the plugin %q: %s", fieldOf(plugins[other], "type"), cure)
-	case hasPolicy(fieldOf(ours, "runtimeConfig")) && fieldOf(ours, "capabilities") != nil:
-		return errors.New("loses a policy, because the runtime replaces runtimeConfig: " + cure)
+	for _, c := range confinements {
+		for _, err := range repeated {
+			field, ok := errors.AsType[strict.FieldError](err)
+			if ok && strings.HasPrefix(field.FieldPath(), fmt.Sprintf("plugins[%d].%s", first, c.key)) {
+				return fmt.Errorf("loses %s: %w; keep one of them", c.noun, err)
+			}
+		}
+		cure := fmt.Sprintf("move it to the key %q of mk-cni's entry", c.key)
+		switch other := slices.IndexFunc(plugins, c.isIn); {
+		case c.isIn(ours):
+		case c.isIn(list) || c.isIn(list["runtimeConfig"]):
+			return fmt.Errorf(`loses %s, which stands beside "plugins": %s`, c.noun, cure)
+		case other >= 0:
+			return fmt.Errorf("loses %s, which belongs to the plugin %q: %s", c.noun, fieldOf(plugins[other], "type"), cure)
+		case c.isIn(fieldOf(ours, "runtimeConfig")) && fieldOf(ours, "capabilities") != nil:
+			return fmt.Errorf("loses %s, because the runtime replaces runtimeConfig: %s", c.noun, cure)
+		}
 	}
 	return nil
 }
 
-// hasPolicy looks for mknet's fields, because other plugins have a key "policy" too.
-func hasPolicy(object any) bool {
-	p := fieldOf(object, "policy")
-	return slices.ContainsFunc([]string{"egressDefault", "egress", "ingress", "spec"}, func(key string) bool { return fieldOf(p, key) != nil })
+func (c confinement) isIn(object any) bool {
+	value := fieldOf(object, c.key)
+	return slices.ContainsFunc(c.fields, func(field string) bool { return fieldOf(value, field) != nil })
 }
 
 func fieldOf(object any, key string) any {

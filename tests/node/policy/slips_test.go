@@ -11,10 +11,10 @@ import (
 	"mknet/tests/lab/node"
 )
 
-// A slip in the place or the value of a policy must not give an endpoint without one.
+// A slip in the place or the value of a policy or an allow list must not give an endpoint without one.
 func TestSlipsGiveNoOpenEndpoint(t *testing.T) {
 	n := node.New(t, node.PodPool)
-	expand := strings.NewReplacer("RULES", `{"egressDefault":"reject"}`).Replace
+	expand := strings.NewReplacer("RULES", `{"egressDefault":"reject"}`, "SITES", `{"entries":["192.0.2.1"]}`).Replace
 	add := func(members, args string) error {
 		ns, keys := netlab.New(t), node.Keys{"mode": "veth"}
 		netlab.Must(t, json.Unmarshal([]byte("{"+expand(members)+"}"), &keys))
@@ -47,10 +47,20 @@ func TestSlipsGiveNoOpenEndpoint(t *testing.T) {
 		`"ipam":{"type":"static","policy":RULES}`:                             "ipam.policy",
 		`"capabilities":{"policy":RULES}`:                                     "capabilities.policy",
 		`"capabilities":{"Policy":true}`:                                      "capabilities.Policy",
+		`"list":null`:                                                         "list null",
+		`"args":{"list":SITES}`:                                               "args.list",
+		`"args":{"cni":{"List":SITES}}`:                                       "args.cni.List",
+		`"args":{"cni":{"lsit":"entries: []"}}`:                               "args.cni.lsit",
+		`"dns":{"list":SITES}`:                                                "dns.list",
+		`"ipam":{"type":"static","list":SITES}`:                               "ipam.list",
+		`"capabilities":{"list":SITES}`:                                       "capabilities.list",
+		`"runtimeConfig":{"list":SITES}`:                                      "runtimeConfig.list",
+		`"runtimeConfig":{"bandwidth":{"list":SITES}}`:                        "bandwidth.list",
 	} {
 		refused(members, add(members, ""), key)
 	}
 	refused("CNI_ARGS", add("", "IgnoreUnknown=1;POLICY=RULES"), "POLICY")
+	refused("CNI_ARGS", add("", "IgnoreUnknown=1;LIST=SITES"), "LIST")
 
 	for members, words := range map[string]string{
 		`"policy":null`:                   "policy is null",
@@ -80,11 +90,23 @@ func TestSlipsGiveNoOpenEndpoint(t *testing.T) {
 		refused(members, add("", ""), words)
 		refused(members, n.Command("doctor", "--check", "cni"), "loses a policy")
 	}
+	for members, words := range map[string]string{
+		`"list":SITES,"plugins":[{"type":"mk-cni"}]`:                                               "beside",
+		`"list":SITES,"plugins":[{"type":"mk-cni","policy":{"ingress":[]}}]`:                       "beside",
+		`"plugins":[{"type":"mk-cni"},{"type":"portmap","List":SITES}]`:                            "portmap",
+		`"plugins":[{"type":"mk-cni","list":SITES,"list":{"mode":"audit"}}]`:                       "duplicate field",
+		`"plugins":[{"type":"mk-cni","capabilities":{"dns":true},"runtimeConfig":{"list":SITES}}]`: "runtimeConfig",
+	} {
+		netlab.Must(t, os.WriteFile(list, fmt.Appendf(nil, `{"name":%q,%s}`, node.Network, expand(members)), 0o600))
+		refused(members, add("", ""), words)
+		refused(members, n.Command("doctor", "--check", "cni"), "loses an allow list")
+	}
 	if made := n.List(t); len(made) > 0 {
 		t.Fatalf("the slips have made %d endpoints", len(made))
 	}
 
-	netlab.Must(t, os.WriteFile(list, fmt.Appendf(nil, `{"name":%q,"plugins":[{"type":"mk-cni"},{"type":"other","policy":{"type":"k8s"}}]}`, node.Network), 0o600))
+	netlab.Must(t, os.WriteFile(list, fmt.Appendf(nil, `{"name":%q,"plugins":[{"type":"mk-cni"},{"type":"other","policy":{"type":"k8s"},"list":{"of":1}}]}`, node.Network), 0o600))
 	netlab.Must(t, add(`"policy":RULES,"runtimeConfig":{"policy":null}`, ""))
 	netlab.Must(t, add(`"capabilities":{"policy":true},"args":{"podman_labels":{"policy":"no-egress"}}`, "IgnoreUnknown=1;POLICY=gold"))
+	netlab.Must(t, add(`"list":SITES,"args":{"list":["a"],"podman_labels":{"list":"entries"}}`, "IgnoreUnknown=1;LIST=a,b"))
 }
