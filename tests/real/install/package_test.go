@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// dpkg can remove and purge the package whatever has happened to its files, and the unit
-// keeps the administrator's choice. `make systemd` adds a running systemd.
+// dpkg can remove and purge the package whatever has happened to its files, and the unit keeps the administrator's
+// choice. A purge refuses only while mknetd runs. `make systemd` adds a running systemd.
 func TestPackage(t *testing.T) {
 	inMemory(t, "/usr/sbin", "/usr/share")
 	emptyHost(t)
@@ -43,6 +43,21 @@ dpkg --remove mknet
 rm -r /var/lib/mknet*
 said=$(dpkg --purge mknet 2>&1)
 [[ $said == *reboot* ]]
+gone
+
+dpkg -i /run/mknet.deb
+mknetd serve &
+daemon=$!
+trap 'kill $daemon' EXIT
+until mknetd endpoints; do kill -0 $daemon; sleep 0.2; done
+if said=$(dpkg --purge mknet 2>&1); then exit 1; fi
+[[ $said == *"process $daemon"*"purge again"* ]]
+trap - EXIT
+kill $daemon
+wait $daemon
+[[ $(iptables-save) == *MKNET* ]]
+dpkg --purge mknet
+[[ $(iptables-save) != *MKNET* ]]
 gone
 
 cp /usr/sbin/{ldconfig,start-stop-daemon} /usr/bin # dpkg wants them in PATH
