@@ -24,7 +24,7 @@ const statsBudget = 5 * time.Second
 
 func tokenCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "token FILE", Short: "create a token file, unless it exists", Args: cobra.ExactArgs(1),
+		Use: "token FILE", Short: "create a token file; fail if it exists", Args: cobra.ExactArgs(1),
 		RunE: action(func(_ *cobra.Command, args []string) error {
 			err := session.CreateTokenFile(args[0], session.NewToken())
 			if errors.Is(err, fs.ErrExist) {

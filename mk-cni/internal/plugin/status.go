@@ -33,7 +33,7 @@ func (c *call) status() error {
 		if errors.As(err, &refused) {
 			return types.NewError(types.ErrPluginNotAvailable, "mknetd cannot tell its health: "+refused.Message, string(refused.Code))
 		}
-		return types.NewError(types.ErrPluginNotAvailable, "mknetd at "+c.conf.Daemon.String()+" does not answer; start it: systemctl start mknetd, or in Kubernetes ask: kubectl mknet doctor", err.Error())
+		return types.NewError(types.ErrPluginNotAvailable, "mknetd at "+c.conf.Daemon.String()+" does not answer; ask why: mknetd doctor, or in Kubernetes: kubectl mknet doctor", err.Error())
 	}
 	causes := make([]string, 0, len(health.Causes))
 	for _, cause := range health.Causes {

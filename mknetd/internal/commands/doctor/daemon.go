@@ -161,8 +161,8 @@ func checkObjects(_ context.Context, n *Input) []Finding {
 				cure.AsRoot(fmt.Sprintf("ip link property add dev %s altname mknet-%s", quote.Word(first.Object), first.Generation))
 		case c.kind == "veth", c.kind == "peer", c.kind == "tun", c.kind == "tap":
 			f.What = fmt.Sprintf("an interface of %s was deleted or changed: %s: %s", more(n.name(first.Generation), count), first.Object, first.Problem)
-			f.Do = "start the container again, because mknetd does not repair a device. If it has ended, delete its endpoint: " +
-				n.mknetd("delete", first.Generation.Short())
+			f.Do = "start the container again, or have the child's runtime call DEL and ADD, because mknetd does not repair a device. " +
+				"If it has ended, delete its endpoint: " + n.mknetd("delete", first.Generation.Short())
 		case c.kind == links.KindBypass:
 			f.What = fmt.Sprintf("the link %s of another network leads around the policy of %s", first.Object, more(n.name(first.Generation), count))
 			f.Do = "make the container again, with only networks of mknet. Each such container is listed as degraded: " +

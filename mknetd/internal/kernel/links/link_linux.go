@@ -143,7 +143,7 @@ func ensurePeer(o *Object, s nsHandle, _ netlink.Link) error {
 		if l, err = s.link(o.Link); err == nil && l != nil {
 			return foreignLink(l)
 		}
-		return errors.Join(err, fmt.Errorf("is not in the namespace although %s exists (did another program rename or move it?)", o.ep.HostLink))
+		return errors.Join(err, errors.New("was deleted, renamed or moved by another program; call DEL and ADD again"))
 	}
 	return o.setMark(s, l)
 }
