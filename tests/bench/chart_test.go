@@ -29,7 +29,7 @@ func TestChartIsToScale(t *testing.T) {
 	}
 }
 
-// The README's chart has the figures of the first table in docs/benchmarks.md.
+// The chart in docs/benchmarks.md has the figures of that page's first table.
 func TestChartOfTheManual(t *testing.T) {
 	page, err := os.ReadFile("../../docs/benchmarks.md")
 	if err != nil {

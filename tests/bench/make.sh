@@ -22,11 +22,6 @@ bench_pump() {
 	build_peers || true
 	tests/bench/pasta.sh || true
 	read -ra flags <<<"${BENCH_FLAGS:-}"
-	release=95d49351 # 0.8
-	if tests/slow/compat/build.sh $release; then
-		go build -C bin/releases/$release/src -buildvcs=false -ldflags -s -o .. ./tests/bench
-		flags=(-older "bin/releases/$release" "${flags[@]}")
-	fi
 	go run ./tests/bench pump -seconds 0.4 "${flags[@]}"
 }
 

@@ -48,6 +48,9 @@ const (
 )
 
 // platforms has a row for each GOARCH on which `run --child` works.
+//
+// x86-64 keeps the machine q35, because microvm would save only a tenth of the kernel's boot. It also keeps the
+// compressed kernel, because Linux randomizes its address (KASLR) while it unpacks.
 var platforms = map[string]platform{
 	"amd64": {
 		name:          "x86-64",
