@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -214,12 +215,18 @@ func TestVerdictIsFinal(t *testing.T) {
 		setSysctl(t, "net.ipv4.conf."+links+".accept_source_route", "1")
 	}
 	var id uint16
+	// A child's pump has a queue for each flow, so a packet can arrive during a later trick. Its payload names its own.
+	mark, honestOf := regexp.MustCompile(`#\d{3}`), map[string][]byte{}
 	for _, from := range senders(t, n) {
 		confine(t, n, onlyOpenPort, from.kind)
 		for _, trick := range tricks {
 			t.Run(strings.ReplaceAll(trick.name, " ", "_")+"/"+from.String(), func(t *testing.T) {
 				id++
-				p := packet{src: from.address, dst: from.family.Addr(netlab.InternetAddr), proto: trick.proto, flags: syn, port: openPort, id: id, payload: bytes.Repeat([]byte("data"), 100)}
+				ownMark := fmt.Sprintf("#%03d", id)
+				p := packet{
+					src: from.address, dst: from.family.Addr(netlab.InternetAddr), proto: trick.proto, flags: syn, port: openPort,
+					id: id, payload: bytes.Repeat([]byte(ownMark), 100),
+				}
 				control := func(when string) [][]byte {
 					honest := p
 					honest.payload = fmt.Appendf(nil, "%s %d.", when, id)
@@ -227,11 +234,15 @@ func TestVerdictIsFinal(t *testing.T) {
 					return uplink.until(t, from.family, string(honest.payload))
 				}
 				arrived := control("before")
-				honest := arrived[len(arrived)-1]
+				honestOf[ownMark] = arrived[len(arrived)-1]
 				for _, o := range trick.make(p) {
 					_ = from.send(o) // the kernel refuses some
 				}
-				for _, ip := range control("after") {
+				for _, ip := range slices.Concat(arrived, control("after")) {
+					honest := honestOf[ownMark]
+					if earlier, found := honestOf[string(mark.Find(ip))]; found {
+						honest = earlier
+					}
 					got := dissect(ip)
 					later := got.fragment&0x1fff != 0
 					if from.kind == "child" && !later {
