@@ -216,7 +216,8 @@ func TestVerdictIsFinal(t *testing.T) {
 	}
 	var id uint16
 	// A child's pump has a queue for each flow, so a packet can arrive during a later trick. Its payload names its own.
-	mark, honestOf := regexp.MustCompile(`#\d{3}`), map[string][]byte{}
+	mark := regexp.MustCompile(`#\d{3}`)
+	honestOf := map[string][]byte{}
 	for _, from := range senders(t, n) {
 		confine(t, n, onlyOpenPort, from.kind)
 		for _, trick := range tricks {
