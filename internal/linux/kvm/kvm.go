@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Device is the file that makes a child fast.
+// Device is the path of KVM's device file.
 const Device = "/dev/kvm"
 
 // From include/uapi/linux/kvm.h.

@@ -32,7 +32,7 @@ func CheckListsOf(network string) error {
 // confinement is a key of mk-cni's entry without which an endpoint is open.
 type confinement struct {
 	key, noun string
-	fields    []string // they tell it from another plugin's key of that name
+	fields    []string // mknet's value has one of these; other plugins use the same key for other values
 }
 
 var confinements = []confinement{

@@ -27,9 +27,9 @@ type runScript struct {
 const scriptStart = `
 run() { "$MKNETD" run --config "$CONFIG" "$@"; }
 export XDG_RUNTIME_DIR=/run/user/65534
-install -d -o nobody /opt/work $XDG_RUNTIME_DIR
-trap 'rm -r /opt/work /run/user' EXIT
-cd /opt/work
+install -d -o nobody /opt/project $XDG_RUNTIME_DIR
+trap 'rm -r /opt/project /run/user' EXIT
+cd /opt/project
 own() { echo "$2" >"$1"; chown nobody "$1"; }
 own policy.yaml '{egressDefault: reject, egress: [{to: [{domain: example.org}], protocol: tls, ports: [{port: 443}]}]}'
 get='curl -sS -o /dev/null -w %{http_code}\n'
@@ -56,7 +56,7 @@ var runScripts = []runScript{
 	},
 	{name: "pipes", text: `echo in | run -- sh -c 'cat; echo err >&2' 2>e | tr a-z A-Z; grep -x err e`, was: "IN err"},
 	{name: "arguments", text: `run printf '[%s]' '' 'a b' --allow '$x'`, was: "[][a b][--allow][$x]"},
-	{name: "surroundings", text: `umask 027; X=y run -- sh -c 'echo $X; pwd; umask'`, was: "y /opt/work 0027"},
+	{name: "surroundings", text: `umask 027; X=y run -- sh -c 'echo $X; pwd; umask'`, was: "y /opt/project 0027"},
 	{name: "users", text: `run -- id -un; run --user 1500:1501 -- sh -c 'id -u; id -g'`, was: "nobody 1500 1501"},
 	{
 		name: "results of a build",

@@ -6,7 +6,7 @@ install_mknet() { # DIRECTORY PORTMAP
 	ln -s "$1/mk-cni" "$2" /opt/cni/bin
 	echo 'pools: [{name: pods, prefix: 10.66.0.0/16}]' >/etc/mknetd/config.yaml
 	echo '{"cniVersion": "1.0.0", "name": "mknet", "plugins": [{"type": "mk-cni", "mode": "veth"}]}' >/etc/cni/net.d/10-mknet.conflist
-	echo worker:x:1500:1500::/opt/work/home:/bin/sh >>/etc/passwd
+	echo worker:x:1500:1500::/opt/project/home:/bin/sh >>/etc/passwd
 	echo worker:x:1500: >>/etc/group
 	# The operator's rule is older than the daemons. It matches only packets that admit_only_partner marks.
 	iptables -t nat -A PREROUTING -m mark --mark 0x20/0x20 -j RETURN
@@ -25,7 +25,7 @@ name_images() {
 begin_script() { # NETWORK
 	net=$1
 	set -o pipefail
-	install -d -o nobody /opt/work && cd /opt/work
+	install -d -o nobody /opt/project && cd /opt/project
 }
 
 end_script() {
@@ -40,7 +40,7 @@ end_script() {
 	done
 	for name in /run/netns/*; do [ $name = "$INTERNET" ] || { [ -L $name ] || umount $name; rm $name; }; done
 	if [ -n "${home:-}" ]; then umount --lazy $home; fi
-	iptables -t mangle -F PREROUTING && iptables -F OPERATOR && rm -r /opt/work
+	iptables -t mangle -F PREROUTING && iptables -F OPERATOR && rm -r /opt/project
 }
 
 start_company_proxy() {
@@ -83,7 +83,7 @@ visit() { # FLAG...
 
 # desk gives the user worker a home on a disk of 40 MiB, and enters a repository in it. $home is that home.
 desk() {
-	home=/opt/work/home
+	home=/opt/project/home
 	mkdir $home && mount -t tmpfs -o size=40m,mode=755,uid=1500,gid=1500 home $home && cd $home || return
 	outside 'git config --global user.name worker; git config --global user.email worker@example.org
 		git init -q -b main project; cd project; echo one >a; git add a; git commit -qm one'
@@ -102,12 +102,12 @@ strict() { # SCRIPT FLAG...
 
 # paused_job starts a strict job whose script waits for resume.
 paused_job() { # SCRIPT FLAG...
-	strict ": >paused; until [ -e resumed ]; do sleep 0.05; done; $1" "${@:2}" >/opt/work/result &
+	strict ": >paused; until [ -e resumed ]; do sleep 0.05; done; $1" "${@:2}" >/opt/project/result &
 	paused=$!
 	until [ -e paused ]; do kill -0 $paused || return; sleep 0.05; done
 }
 
-resume() { : >resumed; wait $paused; cat /opt/work/result; }
+resume() { : >resumed; wait $paused; cat /opt/project/result; }
 
 # whether prints the answer of a command, so that a step differs by its output.
 whether() { # QUESTION COMMAND...
