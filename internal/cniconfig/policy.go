@@ -16,6 +16,7 @@ import (
 const (
 	misplaced     = `has no effect here, so the endpoint could stay open: put the rules into mk-cni's key "policy", or into runtimeConfig.policy`
 	misplacedList = `has no effect here, so the endpoint could stay open: move it to mk-cni's key "list"`
+	misplacedKey  = "has no effect here, so the endpoint could stay open: move it to the top of mk-cni's entry"
 	unset         = "would leave the endpoint open: give it a value, or leave the key out"
 
 	// searchDepth reaches args.cni.NAME.egressDefault. Each level reads its text again.
@@ -90,6 +91,14 @@ func (p *parser) findMisplaced(path string, parent member, depth int) {
 			p.add(types.ErrInvalidNetworkConfig, key, m.raw, misplaced)
 		case isAllowList(m.key, string(m.raw)):
 			p.add(types.ErrInvalidNetworkConfig, key, m.raw, misplacedList)
+		case ours && plain(m.key) == "publishports" && string(m.raw) == "false" && p.Request.Publishes:
+			p.add(types.ErrInvalidNetworkConfig, key, m.raw, misplacedKey)
+		case ours && plain(m.key) == "hostaccess" && string(m.raw) == `"deny"` && p.Request.HostAccess == "":
+			if p.Mode.IsPod() {
+				p.add(types.ErrInvalidNetworkConfig, key, m.raw, misplacedKey)
+			} else {
+				p.warn(key, m.raw, misplacedKey) // a child has deny, unless mknetd has another default
+			}
 		case depth > 1:
 			p.findMisplaced(key, m, depth-1)
 		}

@@ -8,21 +8,29 @@ import (
 	"strings"
 
 	strict "sigs.k8s.io/json"
+
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
 )
 
 // IsOurPlugin reports whether mk-cni is installed under this name.
 func IsOurPlugin(name string) bool { return name == "mk-cni" || name == "multikernel" }
 
-// CheckListsOf calls CheckListPolicy for the lists of a network in cniDirs.
-func CheckListsOf(network string) error {
+// CheckListsOf returns an error if a CNI list of the request's network has lost a key, and the endpoint would be more
+// open for that. The request must have its defaults.
+func CheckListsOf(req api.CreateRequest) error {
+	lacking := slices.DeleteFunc(slices.Clone(confinements), func(c confinement) bool { return !c.matters(req) })
+	if len(lacking) == 0 {
+		return nil
+	}
 	for _, dir := range cniDirs {
 		for _, text := range readJSON[json.RawMessage](dir + "/*.conflist") {
 			var list struct{ Name string }
-			if json.Unmarshal(text, &list) != nil || list.Name != network {
+			if json.Unmarshal(text, &list) != nil || list.Name != req.Network {
 				continue
 			}
-			if err := CheckListPolicy(text); err != nil {
-				return fmt.Errorf("the CNI list of network %s in %s %w", network, dir, err)
+			if err := findLost(text, lacking); err != nil {
+				return fmt.Errorf("the CNI list of network %s in %s %w", req.Network, dir, err)
 			}
 		}
 	}
@@ -32,17 +40,30 @@ func CheckListsOf(network string) error {
 // confinement is a key of mk-cni's entry without which an endpoint is open.
 type confinement struct {
 	key, noun string
-	fields    []string // mknet's value has one of these; other plugins use the same key for other values
+	fields    []string // mknet's object has one of these; other plugins use the same key for other values
+	closed    any      // the value that confines, if the key takes no object
+	matters   func(api.CreateRequest) bool
 }
 
 var confinements = []confinement{
-	{key: "policy", noun: "a policy", fields: []string{"egressDefault", "egress", "ingress", "spec"}},
-	{key: "list", noun: "an allow list", fields: []string{"entries"}},
+	{
+		key: "policy", noun: "a policy", fields: []string{"egressDefault", "egress", "ingress", "spec"},
+		matters: lacksPolicy,
+	},
+	{key: "list", noun: "an allow list", fields: []string{"entries"}, matters: lacksPolicy},
+	{key: "hostAccess", noun: `"hostAccess": "deny"`, closed: string(endpoint.Deny), matters: reachesHost},
+	{key: "publishPorts", noun: `"publishPorts": false`, closed: false, matters: publishesPorts},
 }
 
-// CheckListPolicy returns an error if a CNI list has a policy or an allow list that does not reach mk-cni. mk-cni
-// cannot notice that: a runtime gives it only its own entry, with the last of repeated keys.
-func CheckListPolicy(text []byte) error {
+func lacksPolicy(req api.CreateRequest) bool    { return req.Policy == "" }
+func reachesHost(req api.CreateRequest) bool    { return req.HostAccess == endpoint.Allow }
+func publishesPorts(req api.CreateRequest) bool { return req.Publishes }
+
+// CheckListPolicy returns an error if a CNI list has a key that would confine an endpoint, but does not reach mk-cni.
+// mk-cni cannot notice that: a runtime gives it only its own entry, with the last of repeated keys.
+func CheckListPolicy(text []byte) error { return findLost(text, confinements) }
+
+func findLost(text []byte, wanted []confinement) error {
 	var list map[string]any
 	repeated, _ := strict.UnmarshalStrict(text, &list, strict.DisallowDuplicateFields) // no runtime reads a faulty list
 	plugins, _ := list["plugins"].([]any)
@@ -51,16 +72,17 @@ func CheckListPolicy(text []byte) error {
 		return nil
 	}
 	ours := plugins[first]
-	for _, c := range confinements {
+	for _, c := range wanted {
 		for _, err := range repeated {
 			field, ok := errors.AsType[strict.FieldError](err)
-			if ok && strings.HasPrefix(field.FieldPath(), fmt.Sprintf("plugins[%d].%s", first, c.key)) {
+			isOurKey := ok && strings.HasPrefix(field.FieldPath(), fmt.Sprintf("plugins[%d].%s", first, c.key))
+			if isOurKey && c.isLostByRepeat(text, ours) {
 				return fmt.Errorf("loses %s: %w; keep one of them", c.noun, err)
 			}
 		}
 		cure := fmt.Sprintf("move it to the key %q of mk-cni's entry", c.key)
 		switch other := slices.IndexFunc(plugins, c.isIn); {
-		case c.isIn(ours):
+		case c.isIn(ours), c.closed != nil && fieldOf(ours, c.key) != nil:
 		case c.isIn(list) || c.isIn(list["runtimeConfig"]):
 			return fmt.Errorf(`loses %s, which stands beside "plugins": %s`, c.noun, cure)
 		case other >= 0:
@@ -74,7 +96,20 @@ func CheckListPolicy(text []byte) error {
 
 func (c confinement) isIn(object any) bool {
 	value := fieldOf(object, c.key)
+	if c.closed != nil {
+		return value == c.closed
+	}
 	return slices.ContainsFunc(c.fields, func(field string) bool { return fieldOf(value, field) != nil })
+}
+
+// isLostByRepeat reports whether a repeat of the key in mk-cni's entry can have replaced a value that confines.
+func (c confinement) isLostByRepeat(text []byte, ours any) bool {
+	if c.closed == nil {
+		return true
+	}
+	pair := strings.ReplaceAll(c.noun, " ", "")
+	compact := strings.Join(strings.Fields(string(text)), "")
+	return !c.isIn(ours) && strings.Contains(compact, pair)
 }
 
 func fieldOf(object any, key string) any {

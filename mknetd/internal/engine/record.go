@@ -118,10 +118,8 @@ func (a *Allocator) newRecord(
 	if req.Mode.IsChild() {
 		ep.DNS, ep.BaseDNS = a.childDNS(req)
 	}
-	if req.Policy == "" {
-		if err := config.CheckListsOf(req.Network); err != nil {
-			return ep, api.Errorf(api.InvalidArgument, "%v", err)
-		}
+	if err := config.CheckListsOf(req); err != nil {
+		return ep, api.Errorf(api.InvalidArgument, "%v", err)
 	}
 	ep, err = a.policy.WithFirstList(ep, req)
 	if err != nil {

@@ -47,6 +47,8 @@ func TestSlipsGiveNoOpenEndpoint(t *testing.T) {
 		`"ipam":{"type":"static","policy":RULES}`:                             "ipam.policy",
 		`"capabilities":{"policy":RULES}`:                                     "capabilities.policy",
 		`"capabilities":{"Policy":true}`:                                      "capabilities.Policy",
+		`"args":{"cni":{"hostAccess":"deny"}}`:                                "args.cni.hostAccess",
+		`"args":{"publishPorts":false}`:                                       "args.publishPorts",
 		`"list":null`:                                                         "list null",
 		`"args":{"list":SITES}`:                                               "args.list",
 		`"args":{"cni":{"List":SITES}}`:                                       "args.cni.List",
@@ -101,6 +103,22 @@ func TestSlipsGiveNoOpenEndpoint(t *testing.T) {
 		refused(members, add("", ""), words)
 		refused(members, n.Command("doctor", "--check", "cni"), "loses an allow list")
 	}
+	for _, slip := range []struct{ closed, open string }{
+		{`"hostAccess": "deny"`, `"hostAccess": "allow"`},
+		{`"publishPorts": false`, `"publishPorts": true`},
+	} {
+		for members, words := range map[string]string{
+			`CLOSED,"plugins":[{"type":"mk-cni"}]`:                    "beside",
+			`"plugins":[{"type":"mk-cni"},{"type":"portmap",CLOSED}]`: "portmap",
+			`"plugins":[{"type":"mk-cni",CLOSED,OPEN}]`:               "duplicate field",
+		} {
+			members = strings.NewReplacer("CLOSED", slip.closed, "OPEN", slip.open).Replace(members)
+			netlab.Must(t, os.WriteFile(list, fmt.Appendf(nil, `{"name":%q,%s}`, node.Network, members), 0o600))
+			refused(members, add("", ""), words)
+			refused(members, add(`"runtimeConfig":{"policy":RULES}`, ""), words)
+			refused(members, n.Command("doctor", "--check", "cni"), "loses "+slip.closed)
+		}
+	}
 	if made := n.List(t); len(made) > 0 {
 		t.Fatalf("the slips have made %d endpoints", len(made))
 	}
@@ -109,4 +127,15 @@ func TestSlipsGiveNoOpenEndpoint(t *testing.T) {
 	netlab.Must(t, add(`"policy":RULES,"runtimeConfig":{"policy":null}`, ""))
 	netlab.Must(t, add(`"capabilities":{"policy":true},"args":{"podman_labels":{"policy":"no-egress"}}`, "IgnoreUnknown=1;POLICY=gold"))
 	netlab.Must(t, add(`"list":SITES,"args":{"list":["a"],"podman_labels":{"list":"entries"}}`, "IgnoreUnknown=1;LIST=a,b"))
+
+	// These slips open nothing: a child has deny anyway, or mk-cni's entry says what the user wants.
+	for members, keys := range map[string]string{
+		`"hostAccess":"deny","plugins":[{"type":"mk-cni"}]`:                      `"mode":"multikernel","args":{"hostAccess":"deny"}`,
+		`"hostAccess":"deny","plugins":[{"type":"mk-cni","hostAccess":"allow"}]`: `"hostAccess":"allow"`,
+		`"plugins":[{"type":"mk-cni","publishPorts":true,"publishPorts":true}]`:  `"publishPorts":true`,
+		`"publishPorts":true,"hostAccess":"allow","plugins":[{"type":"mk-cni"}]`: `"args":{"labels":{"hostAccess":"deny"}}`,
+	} {
+		netlab.Must(t, os.WriteFile(list, fmt.Appendf(nil, `{"name":%q,%s}`, node.Network, members), 0o600))
+		netlab.Must(t, add(keys, ""))
+	}
 }
