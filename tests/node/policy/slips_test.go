@@ -130,11 +130,12 @@ func TestSlipsGiveNoOpenEndpoint(t *testing.T) {
 
 	// These slips open nothing: a child has deny anyway, or mk-cni's entry says what the user wants.
 	for members, keys := range map[string]string{
-		`"hostAccess":"deny","plugins":[{"type":"mk-cni"}]`:                      `"mode":"multikernel","args":{"hostAccess":"deny"}`,
-		`"hostAccess":"deny","plugins":[{"type":"mk-cni","hostAccess":"allow"}]`: `"hostAccess":"allow"`,
-		`"plugins":[{"type":"mk-cni","publishPorts":true,"publishPorts":true}]`:  `"publishPorts":true`,
-		`"publishPorts":true,"hostAccess":"allow","plugins":[{"type":"mk-cni"}]`: `"args":{"labels":{"hostAccess":"deny"}}`,
+		`"hostAccess":"deny","plugins":[{"type":"mk-cni"}]`:     `"mode":"multikernel","args":{"hostAccess":"deny"}`,
+		`"hostAccess":"deny","plugins":[{"type":"mk-cni",OWN}]`: `"hostAccess":"allow"`,
+		`"plugins":[{"type":"mk-cni",OWN,OWN}]`:                 `"publishPorts":true`,
+		`"publishPorts":true,"plugins":[{"type":"mk-cni"}]`:     `"args":{"labels":{"hostAccess":"deny"}}`,
 	} {
+		members = strings.ReplaceAll(members, "OWN", keys)
 		netlab.Must(t, os.WriteFile(list, fmt.Appendf(nil, `{"name":%q,%s}`, node.Network, members), 0o600))
 		netlab.Must(t, add(keys, ""))
 	}
