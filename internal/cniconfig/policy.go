@@ -91,18 +91,18 @@ func (p *parser) findMisplaced(path string, parent member, depth int) {
 			p.add(types.ErrInvalidNetworkConfig, key, m.raw, misplaced)
 		case isAllowList(m.key, string(m.raw)):
 			p.add(types.ErrInvalidNetworkConfig, key, m.raw, misplacedList)
-		case ours && plain(m.key) == "publishports" && string(m.raw) == "false" && p.Request.Publishes:
-			p.add(types.ErrInvalidNetworkConfig, key, m.raw, misplacedKey)
-		case ours && plain(m.key) == "hostaccess" && string(m.raw) == `"deny"` && p.Request.HostAccess == "":
-			if p.Mode.IsPod() {
-				p.add(types.ErrInvalidNetworkConfig, key, m.raw, misplacedKey)
-			} else {
-				p.warn(key, m.raw, misplacedKey) // a child has deny, unless mknetd has another default
-			}
+		case ours && closesAccess(m): // only mknetd knows whether the endpoint is more open for that
+			p.warn(key, m.raw, misplacedKey)
 		case depth > 1:
 			p.findMisplaced(key, m, depth-1)
 		}
 	}
+}
+
+// closesAccess recognizes the values of hostAccess and publishPorts that confine an endpoint.
+func closesAccess(m member) bool {
+	pair := plain(m.key) + ":" + string(m.raw)
+	return pair == `hostaccess:"deny"` || pair == "publishports:false"
 }
 
 // mentionsRules recognizes a policy in JSON or YAML, also inside a string.

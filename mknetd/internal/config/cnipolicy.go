@@ -55,9 +55,13 @@ var confinements = []confinement{
 	{key: "publishPorts", noun: `"publishPorts": false`, closed: false, matters: publishesPorts},
 }
 
-func lacksPolicy(req api.CreateRequest) bool    { return req.Policy == "" }
-func reachesHost(req api.CreateRequest) bool    { return req.HostAccess == endpoint.Allow }
-func publishesPorts(req api.CreateRequest) bool { return req.Publishes }
+func lacksPolicy(req api.CreateRequest) bool { return req.Policy == "" }
+func reachesHost(req api.CreateRequest) bool { return req.HostAccess == endpoint.Allow }
+
+// publishesPorts returns false for a pod without NAT, on which publishPorts has no effect.
+func publishesPorts(req api.CreateRequest) bool {
+	return req.Publishes && (req.Mode.IsChild() || req.IPMasq)
+}
 
 // CheckListPolicy returns an error if a CNI list has a key that would confine an endpoint, but does not reach mk-cni.
 // mk-cni cannot notice that: a runtime gives it only its own entry, with the last of repeated keys.
@@ -89,6 +93,8 @@ func findLost(text []byte, wanted []confinement) error {
 			return fmt.Errorf("loses %s, which belongs to the plugin %q: %s", c.noun, fieldOf(plugins[other], "type"), cure)
 		case c.isIn(fieldOf(ours, "runtimeConfig")) && fieldOf(ours, "capabilities") != nil:
 			return fmt.Errorf("loses %s, because the runtime replaces runtimeConfig: %s", c.noun, cure)
+		case c.closed != nil && c.isNestedIn(ours): // mk-cni refuses a nested policy or list itself
+			return fmt.Errorf("loses %s, which stands inside another key: %s", c.noun, cure)
 		}
 	}
 	return nil
@@ -100,6 +106,15 @@ func (c confinement) isIn(object any) bool {
 		return value == c.closed
 	}
 	return slices.ContainsFunc(c.fields, func(field string) bool { return fieldOf(value, field) != nil })
+}
+
+// isNestedIn looks into the objects of mk-cni's entry in which mk-cni ignores unknown keys.
+func (c confinement) isNestedIn(ours any) bool {
+	args := fieldOf(ours, "args")
+	objects := []any{
+		args, fieldOf(args, "cni"), fieldOf(ours, "ipam"), fieldOf(ours, "dns"), fieldOf(ours, "capabilities"),
+	}
+	return slices.ContainsFunc(objects, c.isIn)
 }
 
 // isLostByRepeat reports whether a repeat of the key in mk-cni's entry can have replaced a value that confines.

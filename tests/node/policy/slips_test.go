@@ -47,8 +47,6 @@ func TestSlipsGiveNoOpenEndpoint(t *testing.T) {
 		`"ipam":{"type":"static","policy":RULES}`:                             "ipam.policy",
 		`"capabilities":{"policy":RULES}`:                                     "capabilities.policy",
 		`"capabilities":{"Policy":true}`:                                      "capabilities.Policy",
-		`"args":{"cni":{"hostAccess":"deny"}}`:                                "args.cni.hostAccess",
-		`"args":{"publishPorts":false}`:                                       "args.publishPorts",
 		`"list":null`:                                                         "list null",
 		`"args":{"list":SITES}`:                                               "args.list",
 		`"args":{"cni":{"List":SITES}}`:                                       "args.cni.List",
@@ -110,6 +108,8 @@ func TestSlipsGiveNoOpenEndpoint(t *testing.T) {
 		for members, words := range map[string]string{
 			`CLOSED,"plugins":[{"type":"mk-cni"}]`:                    "beside",
 			`"plugins":[{"type":"mk-cni"},{"type":"portmap",CLOSED}]`: "portmap",
+			`"plugins":[{"type":"mk-cni","args":{"cni":{CLOSED}}}]`:   "inside another key",
+			`"plugins":[{"type":"mk-cni","dns":{CLOSED}}]`:            "inside another key",
 			`"plugins":[{"type":"mk-cni",CLOSED,OPEN}]`:               "duplicate field",
 		} {
 			members = strings.NewReplacer("CLOSED", slip.closed, "OPEN", slip.open).Replace(members)
@@ -128,12 +128,13 @@ func TestSlipsGiveNoOpenEndpoint(t *testing.T) {
 	netlab.Must(t, add(`"capabilities":{"policy":true},"args":{"podman_labels":{"policy":"no-egress"}}`, "IgnoreUnknown=1;POLICY=gold"))
 	netlab.Must(t, add(`"list":SITES,"args":{"list":["a"],"podman_labels":{"list":"entries"}}`, "IgnoreUnknown=1;LIST=a,b"))
 
-	// These slips open nothing: a child has deny anyway, or mk-cni's entry says what the user wants.
+	// These slips open nothing: the key would change nothing, or mk-cni's entry says what the user wants.
 	for members, keys := range map[string]string{
-		`"hostAccess":"deny","plugins":[{"type":"mk-cni"}]`:     `"mode":"multikernel","args":{"hostAccess":"deny"}`,
-		`"hostAccess":"deny","plugins":[{"type":"mk-cni",OWN}]`: `"hostAccess":"allow"`,
-		`"plugins":[{"type":"mk-cni",OWN,OWN}]`:                 `"publishPorts":true`,
-		`"publishPorts":true,"plugins":[{"type":"mk-cni"}]`:     `"args":{"labels":{"hostAccess":"deny"}}`,
+		`"hostAccess":"deny","plugins":[{"type":"mk-cni"}]`:      `"mode":"multikernel","args":{"hostAccess":"deny"}`,
+		`"hostAccess":"deny","plugins":[{"type":"mk-cni",OWN}]`:  `"hostAccess":"allow"`,
+		`"publishPorts":false,"plugins":[{"type":"mk-cni",OWN}]`: `"ipMasq":false`,
+		`"plugins":[{"type":"mk-cni",OWN,OWN}]`:                  `"publishPorts":true`,
+		`"publishPorts":true,"plugins":[{"type":"mk-cni",OWN}]`:  `"args":{"labels":{"hostAccess":"deny"}}`,
 	} {
 		members = strings.ReplaceAll(members, "OWN", keys)
 		netlab.Must(t, os.WriteFile(list, fmt.Appendf(nil, `{"name":%q,%s}`, node.Network, members), 0o600))
