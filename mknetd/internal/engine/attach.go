@@ -161,8 +161,31 @@ func (e *Engine) replaceUsedTun(ctx context.Context, ep endpoint.Endpoint) error
 	return e.replaceTun(ctx, ep, ns)
 }
 
-// replaceTun replaces the TUN, or makes a missing one.
+// finishTunReplacement makes a used TUN again if it is missing. The last mknetd may have died right after
+// it had deleted that TUN.
+func (e *Engine) finishTunReplacement(ctx context.Context, ep endpoint.Endpoint) error {
+	if !ep.TunUsed {
+		return nil
+	}
+	ep, ns, unlockNS, err := e.lockNamespace(ctx, ep)
+	if err != nil {
+		return err
+	}
+	defer unlockNS()
+	if ns == nil {
+		return nil
+	}
+	found, err := e.links.HasTun(ctx, ep, ns)
+	if err != nil || found {
+		return err
+	}
+	return e.replaceTun(ctx, ep, ns)
+}
+
+// replaceTun replaces the TUN, or makes a missing one. It finishes even if the caller disconnects.
 func (e *Engine) replaceTun(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deleteBudget)
+	defer cancel()
 	if err := e.links.RecreateTun(ctx, ep, ns); err != nil {
 		return err
 	}

@@ -61,6 +61,15 @@ func TestKilledBeforeItTakesTheTun(t *testing.T) {
 	second := attach(req)
 	mustFail("the repeated ATTACH", first)
 
+	// This time it dies between the old TUN and the new one.
+	req = bind()
+	dieDuring("links.tun-removed", func(ctx context.Context) { _, _, _ = c.Attach(ctx, ep.Generation, req) })
+	mustFail("half a replacement", second)
+	if degraded := n.List(t)[0].Degraded; len(degraded) > 0 {
+		t.Errorf("the restart has left the endpoint degraded: %v", degraded)
+	}
+	third := attach(req)
+
 	dieDuring("engine.unbind-recorded", func(ctx context.Context) { _ = c.Unbind(ctx, ep.Generation, api.UnbindRequest{Sandbox: sandbox}) })
-	mustFail("the restart", second)
+	mustFail("the restart", third)
 }

@@ -12,7 +12,13 @@ import (
 	"mknet/internal/linux/netns"
 	"mknet/internal/linux/tunqueue"
 	"mknet/shim/tun"
+	"mknet/spec/crash"
 	"mknet/spec/endpoint"
+)
+
+var (
+	tunRemoved    = crash.New("links.tun-removed")
+	tunObjectMade = crash.New("links.tun-object-made")
 )
 
 func ensureTun(o *Object, s nsHandle, _ netlink.Link) error {
@@ -146,6 +152,7 @@ func (h *Host) RecreateTun(ctx context.Context, ep endpoint.Endpoint, ns *netns.
 	if err := h.tun(ep, ns, upKind).Remove(ctx); err != nil { // upKind's Remove deletes the device
 		return fmt.Errorf("tun %s: %w", ep.IfName, err)
 	}
+	tunRemoved.Here()
 	for _, o := range append(h.Devices(ep, ns), h.Live(ep, ns)...) {
 		if o.Where != endpoint.InNamespace {
 			continue // the TUN has no objects on the host
@@ -153,6 +160,7 @@ func (h *Host) RecreateTun(ctx context.Context, ep endpoint.Endpoint, ns *netns.
 		if err := o.Ensure(ctx); err != nil {
 			return fmt.Errorf("%s %s: %w", o.Kind.Name, o.Name(), err)
 		}
+		tunObjectMade.At(o.Kind.Name)
 	}
 	return nil
 }
