@@ -24,7 +24,7 @@ func CheckListsOf(req api.CreateRequest) error {
 		return nil
 	}
 	for _, dir := range cniDirs {
-		for _, text := range readJSON[json.RawMessage](dir + "/*.conflist") {
+		for _, text := range readCNIFiles(dir) {
 			var list struct{ Name string }
 			if json.Unmarshal(text, &list) != nil || list.Name != req.Network {
 				continue
@@ -35,6 +35,14 @@ func CheckListsOf(req api.CreateRequest) error {
 		}
 	}
 	return nil
+}
+
+// readCNIFiles returns the lists of a directory, and its configurations of a single plugin.
+func readCNIFiles(dir string) (texts []json.RawMessage) {
+	for _, pattern := range []string{"/*.conflist", "/*.conf", "/*.json"} {
+		texts = append(texts, readJSON[json.RawMessage](dir+pattern)...)
+	}
+	return texts
 }
 
 // confinement is a key of mk-cni's entry without which an endpoint is open.
@@ -73,7 +81,7 @@ func findLost(text []byte, wanted []confinement) error {
 	plugins, _ := list["plugins"].([]any)
 	first := slices.IndexFunc(plugins, func(p any) bool { return IsOurPlugin(fmt.Sprint(fieldOf(p, "type"))) })
 	if first < 0 {
-		return nil
+		return findNested(list, wanted) // a single plugin gets the whole file
 	}
 	ours := plugins[first]
 	for _, c := range wanted {
@@ -93,8 +101,26 @@ func findLost(text []byte, wanted []confinement) error {
 			return fmt.Errorf("loses %s, which belongs to the plugin %q: %s", c.noun, fieldOf(plugins[other], "type"), cure)
 		case c.isIn(fieldOf(ours, "runtimeConfig")) && fieldOf(ours, "capabilities") != nil:
 			return fmt.Errorf("loses %s, because the runtime replaces runtimeConfig: %s", c.noun, cure)
-		case c.closed != nil && c.isNestedIn(ours): // mk-cni refuses a nested policy or list itself
-			return fmt.Errorf("loses %s, which stands inside another key: %s", c.noun, cure)
+		}
+	}
+	return findNested(ours, wanted)
+}
+
+// findNested looks into the objects of mk-cni's entry in which mk-cni ignores unknown keys.
+func findNested(entry any, wanted []confinement) error {
+	if !IsOurPlugin(fmt.Sprint(fieldOf(entry, "type"))) {
+		return nil
+	}
+	args := fieldOf(entry, "args")
+	objects := []any{
+		args, fieldOf(args, "cni"), fieldOf(entry, "ipam"), fieldOf(entry, "dns"), fieldOf(entry, "capabilities"),
+	}
+	for _, c := range wanted {
+		if c.closed == nil { // mk-cni refuses a nested policy or list itself
+			continue
+		}
+		if fieldOf(entry, c.key) == nil && slices.ContainsFunc(objects, c.isIn) {
+			return fmt.Errorf("loses %s, which stands inside another key: move it to the top of mk-cni's entry", c.noun)
 		}
 	}
 	return nil
@@ -106,15 +132,6 @@ func (c confinement) isIn(object any) bool {
 		return value == c.closed
 	}
 	return slices.ContainsFunc(c.fields, func(field string) bool { return fieldOf(value, field) != nil })
-}
-
-// isNestedIn looks into the objects of mk-cni's entry in which mk-cni ignores unknown keys.
-func (c confinement) isNestedIn(ours any) bool {
-	args := fieldOf(ours, "args")
-	objects := []any{
-		args, fieldOf(args, "cni"), fieldOf(ours, "ipam"), fieldOf(ours, "dns"), fieldOf(ours, "capabilities"),
-	}
-	return slices.ContainsFunc(objects, c.isIn)
 }
 
 // isLostByRepeat reports whether a repeat of the key in mk-cni's entry can have replaced a value that confines.

@@ -119,6 +119,13 @@ func TestSlipsGiveNoOpenEndpoint(t *testing.T) {
 			refused(members, n.Command("doctor", "--check", "cni"), "loses "+slip.closed)
 		}
 	}
+	const single = "/etc/cni/net.d/slip.conf"
+	netlab.Must(t, os.Remove(list))
+	text := fmt.Appendf(nil, `{"name":%q,"type":"mk-cni","args":{"cni":{"hostAccess":"deny"}}}`, node.Network)
+	netlab.Must(t, os.WriteFile(single, text, 0o600))
+	refused(single, add("", ""), "inside another key")
+	refused(single, n.Command("doctor", "--check", "cni"), "inside another key")
+	netlab.Must(t, os.Remove(single))
 	if made := n.List(t); len(made) > 0 {
 		t.Fatalf("the slips have made %d endpoints", len(made))
 	}

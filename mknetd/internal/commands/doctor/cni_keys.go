@@ -39,8 +39,9 @@ func (n *Input) BadCNIKeys() (found []Finding) {
 }
 
 func badKeys(file string, text []byte) (found []Finding) {
-	if err := config.CheckListPolicy(text); err != nil {
-		found = one(file+" "+err.Error(), "correct it, and start its containers again: "+cure.Edit(file))
+	lost := config.CheckListPolicy(text)
+	if lost != nil {
+		found = one(file+" "+lost.Error(), "correct it, and start its containers again: "+cure.Edit(file))
 	}
 	for _, entry := range ourEntries(text) {
 		refused, ignored := cniconfig.Review(entry)
@@ -50,7 +51,7 @@ func badKeys(file string, text []byte) (found []Finding) {
 				Do:   "correct the file: " + cure.Edit(file),
 			})
 		}
-		if len(ignored) > 0 {
+		if len(ignored) > 0 && lost == nil { // with a lost key, containers may not start
 			found = append(found, Finding{
 				What: fmt.Sprintf("%s has keys without effect: %s", file, strings.Join(ignored, "; ")),
 				Do:   "correct or remove them; containers start anyway: " + cure.Edit(file),
