@@ -161,10 +161,14 @@ func (e *Engine) replaceUsedTun(ctx context.Context, ep endpoint.Endpoint) error
 	return e.replaceTun(ctx, ep, ns)
 }
 
-// finishTunReplacement makes a used TUN again if it is missing. The last mknetd may have died right after
-// it had deleted that TUN.
+// finishTunReplacement makes the missing TUN of a bound endpoint that is between two shims. A BIND or
+// ATTACH may have ended right after it had deleted the used TUN.
 func (e *Engine) finishTunReplacement(ctx context.Context, ep endpoint.Endpoint) error {
 	if !ep.TunUsed {
+		return nil
+	}
+	awaitsAttach := ep.Binding.Runtime == nil && !ep.Binding.NonceUsed
+	if !awaitsAttach && liveShim(ep) != nil {
 		return nil
 	}
 	ep, ns, unlockNS, err := e.lockNamespace(ctx, ep)

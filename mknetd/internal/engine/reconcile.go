@@ -92,7 +92,7 @@ func (e *Engine) reconcile(ctx context.Context, gen endpoint.Generation) error {
 	}
 	if ep.Binding == nil { // an UNBIND may have failed after its write
 		unfinished = errors.Join(unfinished, e.replaceUsedTun(ctx, ep))
-	} else if e.queue.isUnchecked(gen) {
+	} else {
 		unfinished = errors.Join(unfinished, e.finishTunReplacement(ctx, ep))
 	}
 	err = e.repairLocked(ctx, ep)
