@@ -1,8 +1,11 @@
 package cli
 
 import (
+	"debug/buildinfo"
 	"fmt"
 	"os"
+	"runtime/debug"
+	"slices"
 	"strings"
 	"testing"
 
@@ -14,11 +17,7 @@ import (
 // beyond its limit, and still has the last good one after a restart.
 func TestLargePolicyInLittleMemory(t *testing.T) {
 	n := node.Prepare(t, podPool)
-	limited := n.Dir + "/limited"
-	if err := os.WriteFile(limited, fmt.Appendf(nil, "#!/bin/sh\nulimit -d %d\nexec %s \"$@\"\n", 512<<10, n.Daemon), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	n.Daemon = limited
+	limitMemory(t, n, 512)
 	n.Start(t)
 	pod := netlab.New(t)
 	n.AddPod(t, "p1", pod)
@@ -41,4 +40,19 @@ func TestLargePolicyInLittleMemory(t *testing.T) {
 	n.Start(t)
 	netlab.MustConnect(t, pod, netlab.ServeTCP(t, n.Internet, netlab.InternetAddr+":80"))
 	netlab.MustNotPing(t, pod, netlab.InternetAddr)
+}
+
+// limitMemory lets the node start mknetd under ulimit -d. That limit would also count the race detector's
+// shadow memory, so such a build only gets the same aim for its garbage collector.
+func limitMemory(t *testing.T, n *node.Node, mebibytes int) {
+	t.Helper()
+	build, err := buildinfo.ReadFile(n.Daemon)
+	netlab.Must(t, err)
+	limit := fmt.Sprintf("ulimit -d %d", mebibytes<<10)
+	if slices.Contains(build.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+		limit = fmt.Sprintf("export GOMEMLIMIT=%dMiB", mebibytes)
+	}
+	script := n.Dir + "/limited"
+	netlab.Must(t, os.WriteFile(script, fmt.Appendf(nil, "#!/bin/sh\n%s\nexec %s \"$@\"\n", limit, n.Daemon), 0o700))
+	n.Daemon = script
 }
