@@ -147,6 +147,23 @@ func (e *Engine) displaceShim(
 // replaceUsedTun replaces the TUN if a shim has had its descriptors: only deleting the device
 // closes them all.
 func (e *Engine) replaceUsedTun(ctx context.Context, ep endpoint.Endpoint) error {
+	return e.withUsedTun(ctx, ep, e.replaceTun)
+}
+
+// finishTunReplacement makes the missing TUN of a bound endpoint that is between two shims. A BIND or
+// ATTACH may have ended right after it had deleted the used TUN.
+func (e *Engine) finishTunReplacement(ctx context.Context, ep endpoint.Endpoint) error {
+	awaitsAttach := ep.Binding.Runtime == nil && !ep.Binding.NonceUsed
+	if !awaitsAttach && liveShim(ep) != nil {
+		return nil
+	}
+	return e.withUsedTun(ctx, ep, e.replaceMissingTun)
+}
+
+// withUsedTun runs step under the namespace's lock, if a shim has had the TUN's descriptors.
+func (e *Engine) withUsedTun(
+	ctx context.Context, ep endpoint.Endpoint, step func(context.Context, endpoint.Endpoint, *netns.Namespace) error,
+) error {
 	if !ep.TunUsed {
 		return nil
 	}
@@ -158,27 +175,10 @@ func (e *Engine) replaceUsedTun(ctx context.Context, ep endpoint.Endpoint) error
 	if ns == nil { // no ATTACH can get the TUN either
 		return nil
 	}
-	return e.replaceTun(ctx, ep, ns)
+	return step(ctx, ep, ns)
 }
 
-// finishTunReplacement makes the missing TUN of a bound endpoint that is between two shims. A BIND or
-// ATTACH may have ended right after it had deleted the used TUN.
-func (e *Engine) finishTunReplacement(ctx context.Context, ep endpoint.Endpoint) error {
-	if !ep.TunUsed {
-		return nil
-	}
-	awaitsAttach := ep.Binding.Runtime == nil && !ep.Binding.NonceUsed
-	if !awaitsAttach && liveShim(ep) != nil {
-		return nil
-	}
-	ep, ns, unlockNS, err := e.lockNamespace(ctx, ep)
-	if err != nil {
-		return err
-	}
-	defer unlockNS()
-	if ns == nil {
-		return nil
-	}
+func (e *Engine) replaceMissingTun(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) error {
 	found, err := e.links.HasTun(ctx, ep, ns)
 	if err != nil || found {
 		return err

@@ -96,10 +96,8 @@ func (e *Engine) AttachRuntime(
 		return nil, api.Errorf(api.FailedPrecondition, "endpoint %s: its namespace %s is gone (RELEASE it)",
 			gen, ep.Namespace.Path)
 	}
-	if found, err := e.links.HasTun(ctx, ep, ns); err == nil && !found {
-		if err := e.replaceTun(ctx, ep, ns); err != nil {
-			return nil, err
-		}
+	if err := e.replaceMissingTun(ctx, ep, ns); err != nil {
+		return nil, err
 	}
 	queue, err := e.links.OpenPlainQueue(ctx, ep, ns)
 	if errors.Is(err, links.ErrQueueOpen) {
