@@ -154,7 +154,7 @@ func (e *Engine) replaceUsedTun(ctx context.Context, ep endpoint.Endpoint) error
 // ATTACH may have ended right after it had deleted the used TUN.
 func (e *Engine) finishTunReplacement(ctx context.Context, ep endpoint.Endpoint) error {
 	awaitsAttach := ep.Binding.Runtime == nil && !ep.Binding.NonceUsed
-	if !awaitsAttach && liveShim(ep) != nil {
+	if !awaitsAttach && e.liveness.activeCarrier(ctx, ep) != nil {
 		return nil
 	}
 	return e.withUsedTun(ctx, ep, e.replaceMissingTun)

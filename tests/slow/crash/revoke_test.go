@@ -54,6 +54,11 @@ func TestKilledBeforeItTakesTheTun(t *testing.T) {
 			t.Errorf("write to the old queue after %s: got %v, want EBADFD", after, err)
 		}
 	}
+	mustBeWhole := func(after string) {
+		if degraded := n.List(t)[0].Degraded; len(degraded) > 0 {
+			t.Errorf("the restart after %s has left the endpoint degraded: %v", after, degraded)
+		}
+	}
 
 	first := attach(bind())
 	req := bind()
@@ -65,10 +70,16 @@ func TestKilledBeforeItTakesTheTun(t *testing.T) {
 	req = bind()
 	dieDuring("links.tun-removed", func(ctx context.Context) { _, _, _ = c.Attach(ctx, ep.Generation, req) })
 	mustFail("half a replacement", second)
-	if degraded := n.List(t)[0].Degraded; len(degraded) > 0 {
-		t.Errorf("the restart has left the endpoint degraded: %v", degraded)
-	}
-	third := attach(req)
+	mustBeWhole("half an ATTACH")
+
+	// Another sandbox's BIND replaces the TUN too, if the last carrier lives but has closed its queue.
+	netlab.Must(t, attach(req).Close())
+	sandbox.Generation = "g2"
+	dieDuring("links.tun-removed", func(ctx context.Context) {
+		_, _ = c.Bind(ctx, api.BindRequest{Selector: api.Selector{Generation: ep.Generation}, Sandbox: sandbox}, nil)
+	})
+	mustBeWhole("half a BIND")
+	third := attach(bind())
 
 	dieDuring("engine.unbind-recorded", func(ctx context.Context) { _ = c.Unbind(ctx, ep.Generation, api.UnbindRequest{Sandbox: sandbox}) })
 	mustFail("the restart", third)
