@@ -48,13 +48,22 @@ func limitsEgress(network string) bool {
 func readJSON[T any](pattern string) (all []T) {
 	files, _ := filepath.Glob(pattern) // a network's name has no special characters
 	for _, file := range files {
-		if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() || info.Size() > maxFileBytes {
-			continue
-		}
 		var v T
-		if text, err := os.ReadFile(file); err == nil && json.Unmarshal(text, &v) == nil {
+		if json.Unmarshal(readSmallFile(file), &v) == nil {
 			all = append(all, v)
 		}
 	}
 	return all
+}
+
+// readSmallFile returns the text of a regular file, or nil if it is too large or cannot be read.
+func readSmallFile(file string) []byte {
+	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() || info.Size() > maxFileBytes {
+		return nil
+	}
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return nil
+	}
+	return text
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -24,25 +25,27 @@ func CheckListsOf(req api.CreateRequest) error {
 		return nil
 	}
 	for _, dir := range cniDirs {
-		for _, text := range readCNIFiles(dir) {
+		for _, file := range cniFiles(dir) {
+			text := readSmallFile(file)
 			var list struct{ Name string }
 			if json.Unmarshal(text, &list) != nil || list.Name != req.Network {
 				continue
 			}
 			if err := findLost(text, lacking); err != nil {
-				return fmt.Errorf("the CNI list of network %s in %s %w", req.Network, dir, err)
+				return fmt.Errorf("the CNI list of network %s in %s %w", req.Network, file, err)
 			}
 		}
 	}
 	return nil
 }
 
-// readCNIFiles returns the lists of a directory, and its configurations of a single plugin.
-func readCNIFiles(dir string) (texts []json.RawMessage) {
+// cniFiles returns the paths of a directory's lists, and of its configurations of a single plugin.
+func cniFiles(dir string) (files []string) {
 	for _, pattern := range []string{"/*.conflist", "/*.conf", "/*.json"} {
-		texts = append(texts, readJSON[json.RawMessage](dir+pattern)...)
+		found, _ := filepath.Glob(dir + pattern) // cniDirs has valid patterns
+		files = append(files, found...)
 	}
-	return texts
+	return files
 }
 
 // confinement is a key of mk-cni's entry without which an endpoint is open.
@@ -78,16 +81,24 @@ func CheckListPolicy(text []byte) error { return findLost(text, confinements) }
 func findLost(text []byte, wanted []confinement) error {
 	var list map[string]any
 	repeated, _ := strict.UnmarshalStrict(text, &list, strict.DisallowDuplicateFields) // no runtime reads a faulty list
-	plugins, _ := list["plugins"].([]any)
+	plugins, isList := list["plugins"].([]any)
+	if !isList { // libcni makes a list of a single plugin's file
+		plugins = []any{list}
+		list = nil
+	}
 	first := slices.IndexFunc(plugins, func(p any) bool { return IsOurPlugin(fmt.Sprint(fieldOf(p, "type"))) })
 	if first < 0 {
-		return findNested(list, wanted) // a single plugin gets the whole file
+		return nil
 	}
 	ours := plugins[first]
+	ourPath := ""
+	if isList {
+		ourPath = fmt.Sprintf("plugins[%d].", first)
+	}
 	for _, c := range wanted {
 		for _, err := range repeated {
 			field, ok := errors.AsType[strict.FieldError](err)
-			isOurKey := ok && strings.HasPrefix(field.FieldPath(), fmt.Sprintf("plugins[%d].%s", first, c.key))
+			isOurKey := ok && strings.HasPrefix(field.FieldPath(), ourPath+c.key)
 			if isOurKey && c.isLostByRepeat(text, ours) {
 				return fmt.Errorf("loses %s: %w; keep one of them", c.noun, err)
 			}
@@ -108,9 +119,6 @@ func findLost(text []byte, wanted []confinement) error {
 
 // findNested looks into the objects of mk-cni's entry in which mk-cni ignores unknown keys.
 func findNested(entry any, wanted []confinement) error {
-	if !IsOurPlugin(fmt.Sprint(fieldOf(entry, "type"))) {
-		return nil
-	}
 	args := fieldOf(entry, "args")
 	objects := []any{
 		args, fieldOf(args, "cni"), fieldOf(entry, "ipam"), fieldOf(entry, "dns"), fieldOf(entry, "capabilities"),

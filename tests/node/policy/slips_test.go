@@ -121,10 +121,19 @@ func TestSlipsGiveNoOpenEndpoint(t *testing.T) {
 	}
 	const single = "/etc/cni/net.d/slip.conf"
 	netlab.Must(t, os.Remove(list))
-	text := fmt.Appendf(nil, `{"name":%q,"type":"mk-cni","args":{"cni":{"hostAccess":"deny"}}}`, node.Network)
-	netlab.Must(t, os.WriteFile(single, text, 0o600))
-	refused(single, add("", ""), "inside another key")
-	refused(single, n.Command("doctor", "--check", "cni"), "inside another key")
+	for members, words := range map[string]string{
+		`"args":{"cni":{"hostAccess":"deny"}}`:                              "inside another key",
+		`"hostAccess":"deny","hostAccess":"allow"`:                          "duplicate field",
+		`"policy":RULES,"policy":{"ingress":[]}`:                            "duplicate field",
+		`"capabilities":{"dns":true},"runtimeConfig":{"hostAccess":"deny"}`: "runtimeConfig",
+		`"capabilities":{"dns":true},"runtimeConfig":{"list":SITES}`:        "runtimeConfig",
+	} {
+		text := fmt.Appendf(nil, `{"name":%q,"type":"mk-cni",%s}`, node.Network, expand(members))
+		netlab.Must(t, os.WriteFile(single, text, 0o600))
+		refused(members, add("", ""), words)
+		refused(members, add("", ""), single)
+		refused(members, n.Command("doctor", "--check", "cni"), words)
+	}
 	netlab.Must(t, os.Remove(single))
 	if made := n.List(t); len(made) > 0 {
 		t.Fatalf("the slips have made %d endpoints", len(made))
