@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"runtime"
 	"strings"
+	"syscall"
 	"time"
 
 	"mknet/tests/lab/process"
@@ -56,9 +57,13 @@ type Machine struct {
 // vsock is the Unix socket of the machine's vsock device. If it is empty, the machine has only loopback.
 // The console goes to the file log.
 func (m Machine) Boot(vsock, log string) (shell *process.Shell, kernel string, err error) {
-	shell, err = process.StartShell(log, m.command(vsock, log))
+	qemu := m.command(vsock, log)
+	shell, err = process.StartShell(log, qemu)
 	if err != nil {
 		return nil, "", err
+	}
+	if m.countsInstructions() {
+		go keepAwake(qemu.Process)
 	}
 	kernel, _, err = shell.Answer(bootLimit)
 	if err != nil {
@@ -67,6 +72,18 @@ func (m Machine) Boot(vsock, log string) (shell *process.Shell, kernel string, e
 		return nil, "", fmt.Errorf("the machine does not boot: %w\n%s", err, console)
 	}
 	return shell, kernel, nil
+}
+
+func (m Machine) countsInstructions() bool { return m.OwnClock && !m.KVM }
+
+// keepAwake wakes QEMU's main loop until QEMU ends. With -icount, QEMU 7.2 can go to sleep without a timer for an
+// idle guest, whose clock then stands still. SIGALRM does nothing else once QEMU has started.
+func keepAwake(qemu *os.Process) {
+	for range time.Tick(10 * time.Second) {
+		if err := qemu.Signal(syscall.SIGALRM); err != nil {
+			return
+		}
+	}
 }
 
 func (m Machine) command(vsock, log string) *exec.Cmd {
@@ -93,7 +110,7 @@ func (m Machine) command(vsock, log string) *exec.Cmd {
 		qemu.Args = append(qemu.Args,
 			"-chardev", "socket,id=vsock,path="+vsock, "-device", "vhost-user-vsock-pci,chardev=vsock")
 	}
-	if m.OwnClock && !m.KVM {
+	if m.countsInstructions() {
 		qemu.Args = append(qemu.Args, "-icount", "shift=1,sleep=on")
 	}
 	return qemu
