@@ -76,8 +76,8 @@ func (m Machine) Boot(vsock, log string) (shell *process.Shell, kernel string, e
 
 func (m Machine) countsInstructions() bool { return m.OwnClock && !m.KVM }
 
-// keepAwake wakes QEMU's main loop until QEMU ends. With -icount, QEMU 7.2 can go to sleep without a timer for an
-// idle guest, whose clock then stands still. SIGALRM does nothing else once QEMU has started.
+// keepAwake sends SIGALRM to QEMU until it ends. The signal only wakes QEMU's main loop. With -icount, QEMU 7.2
+// can sleep without a timer if the guest is idle. Then the guest's clock stops.
 func keepAwake(qemu *os.Process) {
 	for range time.Tick(10 * time.Second) {
 		if err := qemu.Signal(syscall.SIGALRM); err != nil {
