@@ -7,11 +7,13 @@ import (
 	"net/netip"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/fib"
 	"mknet/internal/linux/ipnet"
 	"mknet/internal/linux/nldump"
 	"mknet/internal/linux/procsys"
@@ -27,8 +29,11 @@ func (d *Device) Configure(cfg pump.LinkConfig) (changes []string, err error) {
 	return d.apply(cfg, d.ensureNoIPv6, d.ensureMTU, d.ensureAddress, d.ensureUp, d.ensureRoute)
 }
 
-// Configure6 adds the IPv6 address and route after Configure, if cfg has them. IPv4 still works
-// after an error.
+// addressPatience limits the wait for a new IPv6 address, so that the shim's handshake does not time out.
+const addressPatience = 2 * time.Second
+
+// Configure6 adds the IPv6 address and route after Configure, if cfg has them. It waits until the
+// kernel accepts packets to the address. IPv4 still works after an error.
 func (d *Device) Configure6(cfg pump.LinkConfig) (changes []string, err error) {
 	if !cfg.Address6.IsValid() {
 		return nil, nil
@@ -40,8 +45,11 @@ func (d *Device) Configure6(cfg pump.LinkConfig) (changes []string, err error) {
 	}
 	if err != nil { // programs would prefer an address that leads nowhere
 		_, _ = d.setDisableIPv6("1")
+		return changes, err
 	}
-	return changes, err
+	// If the kernel needs longer, the address stays and works later.
+	_ = fib.AwaitLocal(d.handle, cfg.Address.Addr(), addressPatience)
+	return changes, nil
 }
 
 func (d *Device) apply(cfg pump.LinkConfig, steps ...func(netlink.Link, pump.LinkConfig) (string, error)) (changes []string, err error) {

@@ -11,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/fib"
 	"mknet/internal/linux/procsys"
 	"mknet/spec/endpoint"
 )
@@ -81,21 +82,14 @@ func (s nsHandle) address6(l netlink.Link, addr netip.Addr) (netip.Prefix, error
 	return netip.PrefixFrom(addr, int(nl.DeserializeIfAddrmsg(reply).Prefixlen)), nil
 }
 
-// awaitLocal returns when the kernel accepts packets to an address. Even without DAD, a kernel
-// thread adds its local route (net/ipv6/addrconf.c, addrconf_dad_work). It has done so during the
-// steps in between, unless the host is overloaded.
-func awaitLocal(o *Object, s nsHandle, l netlink.Link) error {
-	for pause := 50 * time.Microsecond; pause < 4*time.Second; pause += pause / 2 {
-		if problems, err := checkLocal(o, s, l); len(problems) == 0 {
-			return err
-		}
-		time.Sleep(pause)
-	}
-	return errors.New("the kernel has not made its local route")
+// awaitLocal returns when the kernel accepts packets to an address. It only has to wait on an
+// overloaded host, because other steps lie between the address and this one.
+func awaitLocal(o *Object, s nsHandle, _ netlink.Link) error {
+	return fib.AwaitLocal(s.route.Handle, o.Via, 10*time.Second)
 }
 
 func checkLocal(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
-	if r, err := s.lookup(o.Via); err != nil || r != nil && r.Type == unix.RTN_LOCAL {
+	if isLocal, err := fib.IsLocal(s.route.Handle, o.Via); isLocal || err != nil {
 		return nil, err
 	}
 	return []string{"missing"}, nil

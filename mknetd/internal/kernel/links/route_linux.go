@@ -10,6 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/fib"
 	"mknet/internal/linux/ipnet"
 	"mknet/internal/linux/nldump"
 	"mknet/spec/endpoint"
@@ -129,19 +130,9 @@ func (h *Host) HasAddress(addr netip.Addr) (bool, error) {
 	return r != nil && r.Type == unix.RTN_LOCAL, err
 }
 
-// lookup returns the route that the kernel would use for addr, or nil (ip route get
-// fibmatch).
+// lookup returns the route that the kernel would use for addr, or nil.
 func (s nsHandle) lookup(addr netip.Addr) (*netlink.Route, error) {
-	routes, err := s.route.RouteGetWithOptions(addr.AsSlice(), &netlink.RouteGetOptions{FIBMatch: true})
-	switch {
-	case errors.Is(err, unix.ENETUNREACH), errors.Is(err, unix.EHOSTUNREACH), errors.Is(err, unix.EACCES), errors.Is(err, unix.EINVAL):
-		return nil, nil // no route, or an unreachable one
-	case err != nil:
-		return nil, fmt.Errorf("look up %s: %w", addr, err)
-	case len(routes) == 0:
-		return nil, nil
-	}
-	return &routes[0], nil
+	return fib.Lookup(s.route.Handle, addr)
 }
 
 // table returns the routes of a table in a namespace, in both families.
