@@ -14,6 +14,18 @@ var cniDirs = []string{"/etc/cni/net.d", "/etc/cni/net.d/*", "/opt/cni/config"}
 // CNIDirs returns these patterns, the usual directory first.
 func CNIDirs() []string { return slices.Clone(cniDirs) }
 
+// CNIFiles returns the files that a runtime reads from dir, which may be a pattern. It leaves out backups.
+func CNIFiles(dir string) []string {
+	files, _ := filepath.Glob(filepath.Join(dir, "*")) // a faulty pattern has no files
+	return slices.DeleteFunc(files, func(file string) bool {
+		if !slices.Contains([]string{".conflist", ".conf", ".json"}, filepath.Ext(file)) {
+			return true
+		}
+		info, err := os.Stat(file)
+		return err == nil && !info.Mode().IsRegular()
+	})
+}
+
 // CNIPlugin is an entry of a list.
 type CNIPlugin struct {
 	Type         string          `json:"type"`

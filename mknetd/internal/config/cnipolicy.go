@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -25,7 +24,7 @@ func CheckListsOf(req api.CreateRequest) error {
 		return nil
 	}
 	for _, dir := range cniDirs {
-		for _, file := range cniFiles(dir) {
+		for _, file := range CNIFiles(dir) {
 			text := readSmallFile(file)
 			var list struct{ Name string }
 			if json.Unmarshal(text, &list) != nil || list.Name != req.Network {
@@ -37,15 +36,6 @@ func CheckListsOf(req api.CreateRequest) error {
 		}
 	}
 	return nil
-}
-
-// cniFiles returns the paths of a directory's lists, and of its configurations of a single plugin.
-func cniFiles(dir string) (files []string) {
-	for _, pattern := range []string{"/*.conflist", "/*.conf", "/*.json"} {
-		found, _ := filepath.Glob(dir + pattern) // cniDirs has valid patterns
-		files = append(files, found...)
-	}
-	return files
 }
 
 // confinement is a key of mk-cni's entry without which an endpoint is open.

@@ -57,7 +57,7 @@ func checkCNI(ctx context.Context, n *Input) (found []Finding) {
 		n.noteError(err, "correct --cni-conf-dir")
 	}
 	var first *network
-	for _, file := range cniFiles(n.CNIConfDir) {
+	for _, file := range config.CNIFiles(n.CNIConfDir) {
 		w := network{file: file}
 		text, err := os.ReadFile(file)
 		if err == nil {

@@ -4,23 +4,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"path/filepath"
-	"slices"
 	"strings"
 
 	"mknet/internal/cniconfig"
 	"mknet/internal/text/cure"
 	"mknet/mknetd/internal/config"
 )
-
-// cniFiles leaves out backups, which no runtime reads. dir may be a pattern.
-func cniFiles(dir string) []string {
-	files, _ := filepath.Glob(filepath.Join(dir, "*")) // a faulty pattern has no files
-	return slices.DeleteFunc(files, func(file string) bool {
-		info, err := os.Stat(file)
-		return err == nil && !info.Mode().IsRegular() || !slices.Contains([]string{".conflist", ".conf", ".json"}, filepath.Ext(file))
-	})
-}
 
 // BadCNIKeys names the keys of CNI lists that this release refuses or ignores. Unless the user has
 // chosen a directory, it reads those of all runtimes.
@@ -30,7 +19,7 @@ func (n *Input) BadCNIKeys() (found []Finding) {
 		dirs = []string{n.CNIConfDir}
 	}
 	for _, dir := range dirs {
-		for _, file := range cniFiles(dir) {
+		for _, file := range config.CNIFiles(dir) {
 			text, _ := os.ReadFile(file) // no runtime can use such a file
 			found = append(found, badKeys(file, text)...)
 		}
