@@ -11,6 +11,9 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/fib"
+	"mknet/internal/linux/ipnet"
+	"mknet/tests/lab/process"
 	"mknet/tests/lab/suite"
 )
 
@@ -84,19 +87,24 @@ func (e End) raise() error {
 			return err
 		}
 	}
-	if e.Addr != "" {
-		addr, err := netlink.ParseAddr(e.Addr)
-		if err != nil {
-			return err
-		}
-		if addr.IP.To4() == nil {
-			addr.Flags = unix.IFA_F_NODAD // else the address is unusable for a second
-		}
-		if err := netlink.AddrAdd(link, addr); err != nil {
-			return fmt.Errorf("add address %s: %w", e.Addr, err)
-		}
+	if e.Addr == "" {
+		return netlink.LinkSetUp(link)
 	}
-	return netlink.LinkSetUp(link)
+	prefix, err := netip.ParsePrefix(e.Addr)
+	if err != nil {
+		return err
+	}
+	addr := &netlink.Addr{IPNet: ipnet.From(prefix)}
+	if prefix.Addr().Is6() {
+		addr.Flags = unix.IFA_F_NODAD // else the address is unusable for a second
+	}
+	if err := netlink.AddrAdd(link, addr); err != nil {
+		return fmt.Errorf("add address %s: %w", e.Addr, err)
+	}
+	if err := netlink.LinkSetUp(link); err != nil || prefix.Addr().Is4() {
+		return err
+	}
+	return fib.AwaitLocal(&netlink.Handle{}, prefix.Addr(), process.Patience)
 }
 
 // LinkCounters returns the kernel's counters of a link in the namespace (nil: the host).
