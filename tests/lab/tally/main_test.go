@@ -33,6 +33,15 @@ var stories = map[string]struct {
 		func(t *testing.T) { t.Run("a", func(t *testing.T) { t.Error("the cause") }) },
 		`^✖  p.*TestReport/a\n.*the cause.*FAIL: p TestReport\n.*0 passed, 1 failed`, false,
 	},
+	"a part of a part fails": {
+		func(t *testing.T) {
+			t.Run("a", func(t *testing.T) {
+				t.Log("a long log")
+				t.Run("b", func(t *testing.T) { t.Error("the cause") })
+			})
+		},
+		`^✖  p.*the cause.*a long log.*0 passed, 1 failed`, false,
+	},
 	"panics": {func(*testing.T) { panic("the cause") }, `^✖  p.*the cause.*0 passed, 1 failed`, false},
 	"exits":  {func(t *testing.T) { t.Log("the cause"); os.Exit(3) }, `^✖  p.*the cause.*0 passed, 1 failed`, false},
 }

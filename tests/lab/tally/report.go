@@ -89,9 +89,11 @@ func (r *report) count(name string, tests []*result) (c counts) {
 	return c
 }
 
-// noteFailure notes the failed subtests first. The test has long logs, and CI may cut the output short.
+// noteFailure notes the innermost subtests first. Their parents have long logs, and CI may cut the output short.
 func (r *report) noteFailure(name string, test *result) {
-	for _, part := range slices.Concat(test.subtests, []*result{test}) {
+	parts := test.withSubtests()
+	slices.SortStableFunc(parts, func(a, b *result) int { return b.depth() - a.depth() })
+	for _, part := range parts {
 		if part.failed() {
 			fmt.Fprintf(&r.failures, "\n=== FAIL: %s %s\n%s", name, part.name, strings.Join(part.output, ""))
 		}

@@ -53,6 +53,8 @@ func isEnd(action string) bool { return action == "pass" || action == "fail" || 
 
 func (r *result) withSubtests() []*result { return append([]*result{r}, r.subtests...) }
 
+func (r *result) depth() int { return strings.Count(r.name, "/") }
+
 func (r *result) passed() bool { return r.action == "pass" }
 
 func (r *result) failed() bool { return r.action == "fail" || r.action == "" }
