@@ -165,10 +165,12 @@ func access(t *testing.T, f netlab.Family) {
 		}},
 		{name: "eBPF", remove: noIPTables + noNFT, staysOpen: plainPod},
 	} {
+		killed := false // -run may leave a layer out
 		t.Run(layer.name, func(t *testing.T) {
 			port, s := uint16(7000+i), &sink{seen: map[string][]string{}}
 			if layer.remove != "" {
 				n.Kill(t)
+				killed = true
 				f.Run(t, nil, "sh", "-ec", "links='"+links+"';"+layer.remove)
 			}
 			for _, to := range all {
@@ -207,7 +209,7 @@ func access(t *testing.T, f netlab.Family) {
 				}
 			}
 		})
-		if layer.remove != "" {
+		if killed {
 			n.Start(t)
 			for _, p := range all[4:] {
 				netlab.Eventually(t, node.Patience, func() error { return n.Check(t, p.ep) })
