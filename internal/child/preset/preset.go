@@ -54,18 +54,12 @@ func QEMU(wanted Resources) (Launcher, error) {
 }
 
 func (p platform) command(program qemuProgram, hasKVM bool, r Resources, vsock []string) []string {
-	emulator := "tcg"
-	if r.CPUs > 1 {
-		// With a thread for each CPU, QEMU 7.2 can run code that the kernel has just patched out ("Oops: int3").
-		emulator += ",thread=single"
-	}
-	cpus := []string{"-accel", emulator, "-cpu", program.emulatedCPU}
+	cpus := emulatedCPUs(program.emulatedCPU, r.CPUs)
 	if hasKVM {
-		cpus = []string{"-accel", "kvm", "-cpu", "max"}
+		cpus = []string{"-accel", "kvm", "-cpu", "max", "-smp", fmt.Sprint(r.CPUs)}
 	}
 	size := fmt.Sprintf("%dM", r.MemoryMiB)
 	machine := []string{
-		"-smp", fmt.Sprint(r.CPUs),
 		"-object", "memory-backend-memfd,id=memory,share=on,size=" + size,
 		"-machine", p.machine + ",memory-backend=memory",
 		"-nodefaults", "-no-user-config", "-no-reboot", "-display", "none", "-serial", "stdio",
@@ -81,6 +75,23 @@ func (p platform) command(program qemuProgram, hasKVM bool, r Resources, vsock [
 	}, " ")
 	boot := []string{"-kernel", KernelMark, "-initrd", InitrdMark, "-append", cmdline}
 	return slices.Concat([]string{program.path}, cpus, machine, vsock, boot)
+}
+
+// emulatedCPUs returns the options for CPUs without KVM.
+//
+// QEMU leaves out the guest's memory barriers unless several CPUs can run at once (CF_PARALLEL). But virtiofsd shares
+// the memory too. Without barriers the guest can miss its reply, and then gets no more interrupts for that queue.
+func emulatedCPUs(model string, count int) []string {
+	if count == 1 {
+		// An empty socket turns the barriers on.
+		return []string{"-accel", "tcg", "-cpu", model, "-smp", "1,maxcpus=2"}
+	}
+	return []string{
+		// With a thread for each CPU, QEMU 7.2 can run code that the kernel has just patched out ("Oops: int3").
+		"-accel", "tcg,thread=single", "-cpu", model, "-smp", fmt.Sprint(count),
+		// One thread has no barriers. Without event indexes, the next reply makes up for a lost interrupt.
+		"-global", "virtio-device.event_idx=off",
+	}
 }
 
 // vsockOptions prefers a device by which the child reaches no listener of the host.

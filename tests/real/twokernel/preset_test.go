@@ -2,7 +2,10 @@
 
 package twokernel
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 // The least memory that --memory takes must boot. The shortcuts of the boot must be over when the job starts.
 func TestJobsUnderTheLeastMemory(t *testing.T) {
@@ -32,4 +35,22 @@ func TestJobsUnderUbuntusLinkToAKernel(t *testing.T) {
 	withJob(t, "run --child").play(t, `unshare --mount sh -c 'mount -t tmpfs boot /boot
 install -m 600 /dev/null /boot/vmlinuz-6.8.0-1-generic; ln -s vmlinuz-6.8.0-1-generic /boot/vmlinuz
 job --kernel /boot/vmlinuz --print-command -- true | grep -o "/boot/[a-z0-9.-]*"'`, "/boot/vmlinuz-6.8.0-1-generic")
+}
+
+// An emulated child can lose an interrupt if a reply arrives while it handles the last one. That needs QEMU and
+// virtiofsd on two cores.
+func TestFilesOfManyReaders(t *testing.T) {
+	h := withJob(t, "run --child")
+	qemu := h.do("command -v qemu-system-x86_64")
+	cores := strings.Fields(h.do(`/usr/bin/python3 -c 'import os; print(*os.sched_getaffinity(0))'`))
+	first, last := cores[0], cores[len(cores)-1]
+	h.write(project+"/bin/qemu-system-x86_64", "#!/bin/sh\nexec taskset -c "+first+" "+qemu+` "$@"`)
+	h.do("PATH=" + project + "/bin:$PATH")
+	const readers = `for reader in 1 2 3 4; do
+		dd if=data of=/dev/null bs=4k iflag=direct status=none && echo read &
+	done; wait`
+	for _, cpus := range []string{"1", "2"} {
+		h.play(t, "truncate -s 160M data; chmod 644 data\n"+
+			"taskset -c "+last+" job --cpus "+cpus+" -- sh -c '"+readers+"'", "read\nread\nread\nread")
+	}
 }
