@@ -28,7 +28,8 @@ options='root=/dev/vda rw console=ttyS0 quiet no_timer_check mitigations=off lsm
 options+=' systemd.condition_needs_update=no systemd.getty_auto=no systemd.mask=e2scrub_reap.service'
 cpu=(-accel tcg)
 if has_kvm; then cpu=(-accel kvm -accel tcg); fi
-qemu-system-x86_64 "${cpu[@]}" -smp 1 -m 2G -nodefaults -display none -serial "file:$image/console" \
+# emulatedCPUs in internal/child/preset has the reason for maxcpus.
+qemu-system-x86_64 "${cpu[@]}" -smp 1,maxcpus=2 -m 2G -nodefaults -display none -serial "file:$image/console" \
 	-kernel "$image/vmlinuz" -initrd "$image/initrd" -append "$options" \
 	-drive "file=$image/disk,format=raw,if=virtio,snapshot=on" -device virtio-rng-pci \
 	-nic tap,ifname=tap0,script=no,downscript=no,model=virtio-net-pci &

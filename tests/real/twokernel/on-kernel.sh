@@ -61,7 +61,8 @@ until [ -S "$work/socket" ]; do
 done
 cpu=(-accel tcg -cpu "$(cat "$(dirname "$0")/cpu.txt")")
 if has_kvm; then cpu=(-accel kvm -accel tcg -cpu max); fi
-qemu-system-x86_64 "${cpu[@]}" -m 3G -nodefaults -display none -serial stdio -no-reboot \
+# emulatedCPUs in internal/child/preset has the reason for maxcpus.
+qemu-system-x86_64 "${cpu[@]}" -smp 1,maxcpus=2 -m 3G -nodefaults -display none -serial stdio -no-reboot \
 	-M memory-backend=memory -object memory-backend-memfd,id=memory,size=3G,share=on \
 	-chardev socket,id=files,path="$work/socket" -device vhost-user-fs-pci,chardev=files,tag=host \
 	"${more[@]}" -kernel "$images/vmlinuz" -initrd "$work/initramfs" \
