@@ -30,17 +30,16 @@ var (
 	inDel      = place{engine + "delete.go", "if req.NotAfter != nil && "}
 	inRepeat   = place{engine + "delete.go", "if e.store.Count() <= fewEndpoints"}
 	inRelease  = place{"mknetd/internal/ipam/ipam.go", "a.free(addr)\n\treturn nil"}
-	inRules    = place{"mknetd/internal/kernel/firewall/change.go", "return f.inEach(func(f *Firewall) error { " + remove}
+	inRules    = place{"mknetd/internal/kernel/firewall/trees.go", "s.deleteRules(out, s.rules[g])\n\tdelete("}
 	inPump     = place{"shim/pump/receive.go", "_, err := rawio.Write(int(fd), r.packet)"}
 	inSession  = place{"shim/session/carry.go", "return data.Run(ctx, c, queues, s.Lanes)"}
-	inBacklog  = place{"shim/pump/backlog.go", "oldest := b.remove(b.longest())"}
+	inBacklog  = place{"shim/pump/backlog.go", "if !f.listed {"}
 	inPings    = place{"shim/pump/keepalive.go", "silent := make("}
 	inJobsEnd  = place{"mk-agent/internal/jobserver/server.go", "req := job.Request{Kind: job.End"}
 	inCrashEnd = place{"internal/child/run.go", "return exitstatus.Crashed, nil"}
 )
 
 const (
-	remove     = "return f.changes.Do(ctx, change{endpoint.Endpoint{Generation: gen}"
 	dropPacket = "{ r.packet = nil; continue }"
 	refuse     = `{ return none, nil, api.Errorf(api.Unavailable, "planted") }`
 )
@@ -85,8 +84,9 @@ var bugs = []bug{
 		at: inPump, code: "if len(r.packet) > 5000 && plantedInThirdStream(r.packet) { plantedExit() }",
 	},
 	{
-		name: "a full backlog ends the shim", step: "back-pressure", words: "replaced", onKerf: true,
-		at: inBacklog, code: "if len(p.bytes) < 600 { plantedExit() }",
+		// The scheduler decides whether the backlog or the TUN's queue overflows. Both first give a long backlog.
+		name: "a long backlog ends the shim", step: "back-pressure", words: "replaced", onKerf: true,
+		at: inBacklog, code: "if len(p.bytes)/100 == 5 && f.bytes > backlogBytes/4 { plantedExit() }",
 	},
 	{
 		name: "the shim checks no IPv4 source", step: "forged-source", words: "source 172.",
@@ -162,7 +162,7 @@ var bugs = []bug{
 	},
 	{
 		name: "DEL leaves the rules", step: "inventory", words: "iptables :MK-",
-		at: inRules, code: "return nil",
+		at: inRules, code: "return", // the audit shares this place, or it could remove them first
 	},
 	{
 		name: "ADD makes a link that DEL does not know", step: "inventory", words: "link planted",
