@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -53,8 +54,12 @@ func buildPlanted(t *testing.T) node.Programs {
 	}
 	overlay, err := json.Marshal(map[string]any{"Replace": replacements})
 	netlab.Must(t, err)
-	netlab.Run(t, "go", "build", "-C", repository, "-overlay", netlab.WriteFile(t, string(overlay)), "-ldflags=-s",
-		"-o", dir, "./mk-cni", "./mknetd", "./mk-agent", "./shim")
+	// A build on a busy machine exceeds the time limit of netlab.Run.
+	build := exec.CommandContext(t.Context(), "go", "build", "-C", repository, "-ldflags=-s", "-o", dir,
+		"-overlay", netlab.WriteFile(t, string(overlay)), "./mk-cni", "./mknetd", "./mk-agent", "./shim")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("go build: %v\n%s", err, out)
+	}
 	netlab.Must(t, os.Rename(dir+"/shim", dir+"/mk-shim"))
 	return node.Programs{CNI: dir + "/mk-cni", Daemon: dir + "/mknetd", Shim: dir + "/mk-shim", Agent: dir + "/mk-agent"}
 }
