@@ -46,7 +46,8 @@ mount -o bind,ro /usr $root/usr; mount --bind . "$root$PWD"; chmod 1777 $root/tm
 if [ -x /usr/libexec/virtiofsd ]; then /usr/libexec/virtiofsd --socket-path $root.sock --shared-dir $root --sandbox chroot &
 else /usr/lib/qemu/virtiofsd --socket-path=$root.sock -o source=$root,sandbox=chroot --rlimit-nofile=0 & fi
 until [ -S $root.sock ]; do sleep 0.05; done
-exec "$@" -smp 1,maxcpus=2 -chardev socket,id=files,path=$root.sock -device vhost-user-fs-pci,chardev=files,tag=host' - "$@"`
+exec "$@" -smp 1,maxcpus=2 -chardev socket,id=files,path=$root.sock \
+	-device vhost-user-fs-pci,chardev=files,tag=host' - "$@"`
 
 func accelerator() string {
 	if netlab.HasKVM() {
