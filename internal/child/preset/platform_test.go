@@ -16,7 +16,9 @@ func TestCommandOfEachPlatform(t *testing.T) {
 		hasKVM bool
 		want   []string
 	}{
-		{"amd64", false, []string{"qemu-system-x86_64 -accel tcg -cpu Haswell-v2,", "-smp 1,", "-machine q35,", "=ttyS0 "}},
+		{"amd64", false, []string{
+			"qemu-system-x86_64 -accel tcg -cpu Haswell-v2,", "-smp 1,maxcpus=2 ", "-machine q35,", "=ttyS0 ",
+		}},
 		{"amd64", true, []string{"-accel kvm -cpu max ", "-machine q35,"}},
 		{"arm64", false, []string{"qemu-system-aarch64 -accel tcg -cpu neoverse-n1 ", "-machine virt,", "=ttyAMA0 "}},
 		{"arm64", true, []string{"-accel kvm -cpu max ", "gic-version=max", fmt.Sprintf(" -m %dM ", min(ram/2, 4096))}},

@@ -80,10 +80,10 @@ func (p platform) command(program qemuProgram, hasKVM bool, r Resources, vsock [
 // emulatedCPUs returns the options for CPUs without KVM.
 //
 // QEMU leaves out the guest's memory barriers unless several CPUs can run at once (CF_PARALLEL). But virtiofsd shares
-// the memory too. Without barriers the guest can miss its reply, and then gets no more interrupts for that queue.
+// the memory too. Without barriers the guest can miss a reply, and then gets no more interrupts for that queue.
 func emulatedCPUs(model string, count int) []string {
 	if count == 1 {
-		// An empty socket turns the barriers on.
+		// Room for a second CPU turns the barriers on.
 		return []string{"-accel", "tcg", "-cpu", model, "-smp", "1,maxcpus=2"}
 	}
 	return []string{

@@ -101,8 +101,8 @@ func (d desk) testSecretsBesideTheProject(t *testing.T) {
 	d.tell(t, []story{
 		{"another project", `git init -q ~/b; git -C ~/b remote add o https://SECRET@own.test
 			echo SECRET > ~/b/.env` + leaks, "0"},
-		{"one further up", `mkdir ~/b ~/work; echo SECRET > ~/b/.env
-			mv ~/project ~/work; cd ~/work/project` + leaks, "0"},
+		{"one further up", `mkdir ~/b ~/code; echo SECRET > ~/b/.env
+			mv ~/project ~/code; cd ~/code/project` + leaks, "0"},
 		{
 			"a shell's variables", `printf 'if true; then export GH_TOKEN=SECRET A=kept; fi\n' > ~/.bashrc
 			GH_TOKEN=passed strict --allow-env GH_TOKEN bash -c '. ~/.bashrc; echo $GH_TOKEN $A'` + leaks,
