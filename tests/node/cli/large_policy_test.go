@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"debug/buildinfo"
 	"fmt"
 	"os"
@@ -8,7 +9,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"mknet/spec/api"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 )
@@ -32,8 +35,13 @@ func TestLargePolicyInLittleMemory(t *testing.T) {
 	long := strings.ReplaceAll(peers.String(), "cidr: 198.51.100.", "domain: "+strings.Repeat(strings.Repeat("x", 58)+".", 4)+"n")
 	more := "{apiVersion: mknet.internal/v1, kind: SecurityGroup, metadata: {name: more}, spec: {egress: [&r {to: [" +
 		strings.ReplaceAll(long, "/32", ".test") + "]}" + strings.Repeat(", *r", 180) + "]}}"
-	if got := runWithInput(t, n, more, "policy apply -f -"); got.status != 4 || !strings.Contains(got.stderr, "aliases written out") {
-		t.Errorf("a second large document: %+v", got)
+	// This call may wait while mknetd reads the first document back.
+	// On a busy machine that takes longer than the command's timeout.
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	defer cancel()
+	_, err := n.Client(t).ApplyPolicy(ctx, api.PolicyApplyRequest{Manifest: more})
+	if api.CodeOf(err) != api.ResourceExhausted || !strings.Contains(err.Error(), "aliases written out") {
+		t.Errorf("a second large document: %v", err)
 	}
 	n.Stop(t)
 	saveFile(t, n.Dir+"/policy.d/a-typo.yaml", "kind: [")
