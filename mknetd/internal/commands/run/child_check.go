@@ -28,7 +28,8 @@ the result of each step, and then the boot time, throughput and round-trip time.
   mknetd child check
   mknetd child check web --kerf --report check.txt
   mknetd child check --kernel "$(uname -r)" -- \
-      qemu-system-x86_64 -m 256 -nographic -no-reboot -device vhost-vsock-pci,guest-cid={cid} \
+      qemu-system-x86_64 -smp 1,maxcpus=2 -m 256 -nographic -no-reboot \
+      -device vhost-vsock-pci,guest-cid={cid} \
       -kernel {kernel} -initrd {initrd} -append 'console=ttyS0 quiet panic=-1 {cmdline}'
 
 Run it as root, beside a running mknetd. It sends nothing off the host, changes no

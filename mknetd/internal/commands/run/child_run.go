@@ -24,7 +24,8 @@ The child reaches only the domains that you allow. Afterwards run lists what was
 
   mknetd child initrd -- /app/server > child.cpio
   mknetd child run web --allow example.org -p 8080:80 -- \
-      qemu-system-x86_64 -m 256 -nographic -no-reboot -device vhost-vsock-pci,guest-cid={cid} \
+      qemu-system-x86_64 -smp 1,maxcpus=2 -m 256 -nographic -no-reboot \
+      -device vhost-vsock-pci,guest-cid={cid} \
       -kernel vmlinuz -initrd child.cpio -append 'console=ttyS0 quiet panic=-1 {cmdline}'
   mknetd child run web --kerf --exec 'tar c /results' -- \
       --kernel=vmlinuz --initrd=any.cpio > results.tar
