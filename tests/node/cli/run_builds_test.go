@@ -59,7 +59,9 @@ var largeTools = map[string]string{
 		mvn -q -s s.xml validate; test -s ~/.m2/repository/com/example/parent/1/parent-1.pom; echo built`,
 	"PostgreSQL": `PATH=$(echo /usr/lib/postgresql/*/bin | tr ' ' :):$PATH; initdb --no-sync -A peer data > /dev/null
 		pg_ctl -t 3000 -D data -o '-k /tmp' -l log start; psql -h /tmp -d postgres -Atc "select 'built'"`,
-	"Chromium": `chromium --headless --no-sandbox --disable-gpu --dump-dom $SITE/page.html`,
+	// Chromium tries HTTPS first, and --dump-dom fails if that takes over 3 s. An emulated CPU can be so slow.
+	"Chromium": `chromium --headless --no-sandbox --disable-gpu --dump-dom \
+		--disable-features=HttpsUpgrades,HttpsFirstBalancedModeAutoEnable $SITE/page.html`,
 }
 
 func TestBuildsInStrictMode(t *testing.T) {
