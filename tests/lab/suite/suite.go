@@ -104,7 +104,7 @@ func Slow(t testing.TB) {
 	Target(t, "integration")
 }
 
-// Target moves a test to another target, such as a part of `make soak`.
+// Target moves a test to another target, such as a part of `make release`.
 func Target(t testing.TB, target string) {
 	t.Helper()
 	mustBeFirst(t)
@@ -150,6 +150,9 @@ func Stories(t testing.TB, usual int) int {
 	}
 	return count
 }
+
+// IsLong reports whether MKNET_STORIES is set. A test that usually plays some of its cases then plays all.
+func IsLong() bool { return os.Getenv("MKNET_STORIES") != "" }
 
 // Required reports whether MKNET_REQUIRE is set. The Makefile sets it after it has installed
 // and built all that the tests use. Only `make test` without privileges and outside CI does not.

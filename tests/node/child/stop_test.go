@@ -21,7 +21,7 @@ import (
 )
 
 var (
-	stopSeed  = flag.Uint64("stop-seed", 1, "chooses the cases of TestPartOfAllStops")
+	stopSeed  = flag.Uint64("stop-seed", 1, "chooses the cases of a short TestAllStops")
 	stopMatch = flag.String("stop-match", "", "TestAllStops plays only the cases that match this regular expression")
 )
 
@@ -33,21 +33,23 @@ const (
 )
 
 // TestAllStops crosses each blocked stream and each paused or dead process with each way to stop a job.
+// Unless you ask for more, it plays only enough cases to cover each pair.
 func TestAllStops(t *testing.T) {
-	suite.Target(t, "sweep")
+	if !suite.IsLong() && *stopMatch == "" {
+		playStops(t, coverPairs(allStopCases(), *stopSeed))
+		return
+	}
 	wanted, err := regexp.Compile(*stopMatch)
 	netlab.Must(t, err)
 	playStops(t, slices.DeleteFunc(allStopCases(), func(c stopCase) bool { return !wanted.MatchString(c.String()) }))
 }
-
-func TestPartOfAllStops(t *testing.T) { playStops(t, coverPairs(allStopCases(), *stopSeed)) }
 
 func playStops(t *testing.T, cases []stopCase) {
 	n := newStopNode(t)
 	if len(cases) == 0 {
 		t.Fatal("no case matches")
 	}
-	t.Logf("playing %d of %d cases; make sweep plays all", len(cases), len(allStopCases()))
+	t.Logf("playing %d of %d cases; MKNET_STORIES=1 plays all", len(cases), len(allStopCases()))
 	groups := map[fault][]stopCase{} // the jobs of a batch share mknetd, and so its fault
 	for _, c := range cases {
 		var shared fault

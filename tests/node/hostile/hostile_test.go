@@ -5,7 +5,7 @@
 // not its packets. TestHonestClients shows that the guards cost no honest connection.
 //
 // MKNET_SEED is the first seed, and MKNET_STORIES their number. Without them `make test` always plays
-// the same stories, and `make floods` many new ones. MKNET_HOARDERS is the number of further stories
+// the same stories, and `make bench` many new ones. MKNET_HOARDERS is the number of further stories
 // with older SYN cookies (hoard_test.go). They depend on the server's secret too, so a seed may need several runs.
 package hostile
 
@@ -25,7 +25,7 @@ import (
 	"mknet/tests/lab/suite"
 )
 
-// setting returns a variable's number, or the default of `make test` or `make floods`.
+// setting returns a variable's number, or the default of `make test` or `make bench`.
 func setting(t *testing.T, name string, short, long uint64) uint64 {
 	if text := os.Getenv(name); text != "" {
 		n, err := strconv.ParseUint(text, 10, 63)

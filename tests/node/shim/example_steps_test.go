@@ -69,18 +69,11 @@ func TestExamplesStartAgainAfterSomeSteps(t *testing.T) {
 	interruptSteps(t, buildGoWithHook(t), 23)
 }
 
-func TestShellExampleStartsAgainAfterEachStep(t *testing.T) {
-	suite.Target(t, "sweep")
-	interruptSteps(t, shellExample, 1)
-}
-
-func TestGoExampleStartsAgainAfterEachStep(t *testing.T) {
-	suite.Target(t, "sweep")
-	interruptSteps(t, buildGoWithHook(t), 1)
-}
-
 // interruptSteps sends each signal at every stride-th step of a life: boot, traffic, SIGTERM and removal.
 func interruptSteps(t *testing.T, program string, stride int) {
+	if suite.IsLong() {
+		stride = 1
+	}
 	t.Run(filepath.Base(program), func(t *testing.T) {
 		n := installedNode(t)
 		for _, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGTERM} {

@@ -17,7 +17,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	suite.Package("alerts")
+	suite.Package("callers")
 	netlab.Main(m)
 }
 

@@ -15,7 +15,7 @@ import (
 	"mknet/tests/lab/suite"
 )
 
-// long runs the floods that measure throughput, for `make floods`.
+// long runs the floods that measure throughput, for `make bench`.
 var long = os.Getenv("MKNET_FLOODS") != ""
 
 func TestMain(m *testing.M) {

@@ -14,7 +14,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	suite.Package("browsers")
+	suite.Package("callers")
 	netlab.Main(m)
 }
 
@@ -26,7 +26,7 @@ func TestBrowsers(t *testing.T) {
 	suite.Root(t)
 	for _, program := range []string{"node", "chromium"} {
 		if _, err := exec.LookPath(program); err != nil {
-			netlab.Missing(t, err, "make browsers")
+			netlab.Missing(t, err, "make callers")
 		}
 	}
 	sites.UseDNS(t)

@@ -21,21 +21,21 @@ import (
 
 // mknetd dies at each step of an ADD and starts again. The ADD still gets an
 // answer, there is one endpoint, and after its DEL nothing is left. With
-// MKNET_CRASH_WALK=all mknetd dies at every visit of a point, else at one visit of each
+// MKNET_STORIES mknetd dies at every visit of a point, else at one visit of each
 // point.
 func TestKilledDuringADD(t *testing.T) {
-	suite.Target(t, "crash-short")
+	suite.Target(t, "crash")
 	killDuringADD(t, map[string]any{"mode": "veth"}, oneOfEach)
 }
 
 func TestKilledDuringADDOfAClone(t *testing.T) {
-	suite.Target(t, "crash-short")
+	suite.Target(t, "crash")
 	guest := map[string]any{"address": "192.168.241.2/30", "gateway": "192.168.241.1", "mac": "06:00:00:00:00:02", "gatewayMAC": "06:00:00:00:00:01"}
 	killDuringADD(t, map[string]any{"mode": "tap", "guest": guest}, ofGuests)
 }
 
 func TestKilledDuringADDOfADevice(t *testing.T) {
-	suite.Target(t, "crash-short")
+	suite.Target(t, "crash")
 	netlab.Run(t, "ip", "link", "add", "mk-web-0", "type", "veth")
 	t.Cleanup(func() { netlab.Run(t, "ip", "link", "del", "mk-web-0") })
 	killDuringADD(t, map[string]any{"mode": "netdev", "device": "mk-web-0"}, ofGuests)
@@ -90,7 +90,7 @@ func killDuringADD(t *testing.T, config map[string]any, few func(visits []string
 	}
 	waitForDELs(t, n)
 	n.Kill(t)
-	if os.Getenv("MKNET_CRASH_WALK") != "all" {
+	if !suite.IsLong() {
 		visits = few(visits)
 	}
 	if len(visits) < 5 {

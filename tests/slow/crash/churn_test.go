@@ -32,50 +32,36 @@ const (
 // CHECK, BIND and DEL and send traffic in both families, while mknetd, mk-cni, mk-shim and
 // mk-agent get SIGKILL. No acknowledged change may be lost, and at the end nothing may be left.
 //
-// MKNET_CHURN=10000 sets the number of operations, MKNET_CHURN=1h the time.
-// MKNET_CHURN_SEED repeats the random choices of a run, but not its timing.
+// MKNET_STORIES multiplies its time. MKNET_SEED repeats the random choices of a run, but not its timing.
 func TestChurn(t *testing.T) {
 	suite.Slow(t)
 	seed := uint64(time.Now().UnixNano())
-	if s := os.Getenv("MKNET_CHURN_SEED"); s != "" {
+	if s := os.Getenv("MKNET_SEED"); s != "" {
 		var err error
 		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
-			t.Fatalf("MKNET_CHURN_SEED: %v", err)
+			t.Fatalf("MKNET_SEED: %v", err)
 		}
 	}
-	// mknetd is killed too in the first quarter, and lives in the rest.
-	killed, lives := limit{time: churnShort}, limit{time: churnShort}
-	if s := os.Getenv("MKNET_CHURN"); s != "" {
-		n, notNumber := strconv.ParseInt(s, 10, 64)
-		d, notTime := time.ParseDuration(s)
-		switch {
-		case notNumber == nil && n >= 4:
-			killed, lives = limit{operations: n / 4}, limit{operations: n - n/4}
-		case notTime == nil && d > 0:
-			killed, lives = limit{time: d / 4}, limit{time: d - d/4}
-		default:
-			t.Fatalf("MKNET_CHURN=%s: want a number of operations (10000) or a duration (1h)", s)
-		}
-	}
-	t.Logf("MKNET_CHURN_SEED=%d", seed)
+	each := time.Duration(suite.Stories(t, 1)) * churnShort
+	t.Logf("MKNET_SEED=%d", seed)
 	n := node.NewDual(t, "quarantine: 0s")
 	c := newChurn(t, n, seed)
 
 	// Measure an idle mknetd after a little work, to compare it with the one at the end.
-	c.run(t, limit{time: warmUp}, nil)
+	c.run(t, warmUp, nil)
 	idle := c.measure(t)
 	idle.goroutines = c.goroutines(t)
 	n.Start(t)
 
-	c.run(t, killed, []string{"mknetd", "mk-cni", "mk-shim", "mk-agent"})
+	c.run(t, each, []string{"mknetd", "mk-cni", "mk-shim", "mk-agent"})
 	t.Logf("with mknetd killed too: %s", c)
 
 	// One mknetd lives until the end, and is measured.
 	n.Stop(t)
 	n.Start(t)
-	c.run(t, limit{time: warmUp}, []string{"mk-cni", "mk-shim", "mk-agent"})
+	c.run(t, warmUp, []string{"mk-cni", "mk-shim", "mk-agent"})
 	before := c.measure(t)
-	c.run(t, lives, []string{"mk-cni", "mk-shim", "mk-agent"})
+	c.run(t, each, []string{"mk-cni", "mk-shim", "mk-agent"})
 	after := c.measure(t)
 	after.goroutines = c.goroutines(t)
 	before.goroutines = idle.goroutines
@@ -88,12 +74,6 @@ func TestChurn(t *testing.T) {
 	}
 	n.CheckRecords(t)
 	n.DoctorSilent(t)
-}
-
-// limit ends a run after a time or a number of operations.
-type limit struct {
-	time       time.Duration
-	operations int64
 }
 
 // churn is the node with its runtimes.
@@ -132,13 +112,13 @@ func newChurn(t *testing.T, n *node.Node, seed uint64) *churn {
 	return c
 }
 
-// run lets all lanes work until the limit while victims are killed. It returns when every
+// run lets all lanes work for a time while victims are killed. It returns when every
 // lane has cleaned up.
-func (c *churn) run(t *testing.T, l limit, victims []string) {
+func (c *churn) run(t *testing.T, length time.Duration, victims []string) {
 	t.Helper()
 	c.stop.Store(false)
 	c.daemonDies = slices.Contains(victims, "mknetd")
-	begun, until := c.total(), time.Now().Add(l.time)
+	until := time.Now().Add(length)
 	var work sync.WaitGroup
 	for _, lane := range c.lanes {
 		work.Go(func() {
@@ -147,10 +127,7 @@ func (c *churn) run(t *testing.T, l limit, victims []string) {
 			}
 		})
 	}
-	for c.healthy() {
-		if l.operations > 0 && c.total() >= begun+l.operations || l.operations == 0 && time.Now().After(until) {
-			break
-		}
+	for c.healthy() && time.Now().Before(until) {
 		time.Sleep(time.Duration(c.random.Int64N(int64(2 * killsEvery)))) // the time between kills
 		c.killOne(t, victims)
 	}

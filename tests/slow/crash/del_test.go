@@ -2,7 +2,6 @@ package crash
 
 import (
 	"context"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -15,9 +14,9 @@ import (
 )
 
 // mknetd dies during a DEL, and the next one finishes it without a caller. With
-// MKNET_CRASH_WALK=all it dies after each object, else after the first link.
+// MKNET_STORIES it dies after each object, else after the first link.
 func TestKilledDuringDEL(t *testing.T) {
-	suite.Target(t, "crash-short")
+	suite.Target(t, "crash")
 	t.Setenv("MKNET_PROGRAMS", crashPrograms(t))
 	n := node.Prepare(t, node.DualPodPool, node.ChildPool6, "auditInterval: 0s")
 	netlab.Veth(t, netlab.End{Link: "mk-web-0"}, netlab.End{NS: netlab.New(t), Link: "ens1"})
@@ -51,7 +50,7 @@ func TestKilledDuringDEL(t *testing.T) {
 			t.Fatalf("a DEL of mode %s visits only %v", mode, visits)
 		}
 		for i, v := range visits {
-			if point, _, _ := strings.Cut(v, "#"); i == firstLink || os.Getenv("MKNET_CRASH_WALK") == "all" {
+			if point, _, _ := strings.Cut(v, "#"); i == firstLink || suite.IsLong() {
 				deaths = append(deaths, death{mode, point})
 			}
 		}

@@ -7,7 +7,7 @@
 // every visit of a point. Then the story runs once for each visit, until the crash. A few
 // private hosts share the visits.
 //
-//	MKNET_CRASH_WALK=all      every visit, not one for each point
+//	MKNET_STORIES=1           every visit, not one for each point
 //	MKNET_CRASH_STORY=NAME    only this story
 //	MKNET_CRASH_ONLY=TEXT     only visits with TEXT in their name
 //	MKNET_CRASH_HOSTS=N       number of private hosts; default 2
@@ -39,7 +39,7 @@ const defaultHosts = 2
 
 // TestEveryCrashPoint walks the points.
 func TestEveryCrashPoint(t *testing.T) {
-	suite.Target(t, "crash-short")
+	suite.Target(t, "crash")
 	if dir := os.Getenv(workEnv); dir != "" {
 		work(t, dir)
 		return
@@ -75,7 +75,7 @@ func walk(t *testing.T, visits []visit) {
 
 // everyVisit reports whether the walk includes the visits that depend on the machine's speed.
 func everyVisit() bool {
-	return os.Getenv("MKNET_CRASH_WALK") == "all" || os.Getenv("MKNET_CRASH_ONLY") != ""
+	return suite.IsLong() || os.Getenv("MKNET_CRASH_ONLY") != ""
 }
 
 // trace plays every story once and returns all visits. It fails if no story visits a

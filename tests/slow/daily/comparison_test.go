@@ -9,7 +9,7 @@ import (
 	"mknet/tests/lab/node"
 )
 
-// `make daily` plays these networks. Without its tag, only the one with policy runs.
+// `make callers` plays these networks. Without its tag, only the one with policy runs.
 
 func TestPtp(t *testing.T) {
 	play(t, &host{internet: netlab.Uplink(t, node.MTUBytes), plugin: func(n network) conf {

@@ -13,7 +13,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	suite.Package("daily")
+	suite.Package("callers")
 	netlab.Main(m)
 }
 

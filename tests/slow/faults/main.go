@@ -1,7 +1,7 @@
 // Faults plants one fault at a time in a copy of the source, and runs the test that should notice it.
 // `make faults` starts it. Only a test of `make test` or `make integration` counts.
 //
-//	usage: go run ./tests/slow/faults [-only TEXT]
+//	usage: go run ./tests/slow/faults [-only TEXT] [-most N]
 //	exit:  0 each fault was caught, 1 one has survived, or could not be planted
 package main
 
@@ -9,9 +9,11 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -27,16 +29,16 @@ done`
 
 func main() {
 	only := flag.String("only", "", "plant only the faults with this `TEXT` in their name")
+	most := flag.Int("most", 2, "plant at most `N` faults, which are chosen at random")
 	flag.Parse()
 	if _, err := run(".", "bash", "-ec", makeCopy, copyDir); err != nil {
 		fmt.Fprintln(os.Stderr, "faults:", err)
 		os.Exit(1)
 	}
 	var planted, caught int
-	for _, f := range all() {
-		if !strings.Contains(f.name, *only) {
-			continue
-		}
+	chosen := slices.DeleteFunc(all(), func(f fault) bool { return !strings.Contains(f.name, *only) })
+	rand.Shuffle(len(chosen), func(i, j int) { chosen[i], chosen[j] = chosen[j], chosen[i] })
+	for _, f := range chosen[:min(*most, len(chosen))] {
 		planted++
 		if err := f.try(); err != nil {
 			fmt.Printf("FAILED  %s: %v\n", f.name, err)

@@ -13,7 +13,7 @@ import (
 	"mknet/tests/lab/netlab"
 )
 
-// Each test has a host of its own. `make load` runs two at a time, in this order.
+// Each test has a host of its own. `make bench` runs two at a time, in this order.
 
 func TestPodAsClient(t *testing.T) { heavyUser(t, lab.podToInternet, false, amount(2000, twoMinutes)) }
 

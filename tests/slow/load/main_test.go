@@ -1,5 +1,5 @@
 // Package load plays honest heavy users on a node with the default configuration.
-// `make integration` runs short versions, `make load` the full ones.
+// `make integration` runs short versions, `make bench` the full ones.
 package load
 
 import (
