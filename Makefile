@@ -14,7 +14,8 @@ export GOFLAGS := $(call go_env,GOFLAGS) $(OWN_GOFLAGS)
 
 # These targets run their programs on this machine, so Go's settings for other projects must not apply.
 # The compiler trades memory for time. A plain GOGC would also change the programs under test.
-NATIVE := demo lint test integration race build-tests crash-short fuzz-short upgrade vm runtimes
+NATIVE := demo lint test integration race build-tests build-integration sweep crash fuzz faults upgrade runtimes callers \
+	clusters vm twokernel jobs kernels strict arm64
 $(NATIVE): export GOFLAGS := $(OWN_GOFLAGS) "-toolexec=env GOGC=400 GOMEMLIMIT=1GiB"
 $(NATIVE): export GOOS := linux
 $(NATIVE): export GOARCH := $(call go_env,GOHOSTARCH)
@@ -25,12 +26,8 @@ export VERSION := $(VERSION)
 GOBUILD := go build -trimpath -ldflags '-s -w -X mknet/internal/version.Version=$(VERSION)'
 BIN     := bin
 
-# Each part of soak is also a target. tests/soak.sh says what it does.
-SOAK := sweep crash churn floods load daily browsers alerts fuzz faults race-unit race-node \
-	twokernel jobs child-workdays kernels-child kernels strict callers walk clusters fresh
-
 # No target is a file, except bin/other/mknetd.
-.PHONY: $(shell sed -nE 's/^([a-z][a-z0-9-]*):.*/\1/p' Makefile) $(SOAK)
+.PHONY: $(shell sed -nE 's/^([a-z][a-z0-9-]*):.*/\1/p' Makefile)
 
 help:
 	@sed -nE 's/^##@ //p; s/^([a-z-]+):.*## /  \1\t/p' Makefile | expand -t 15
@@ -83,39 +80,50 @@ integration: build-integration ## test a whole node and the manual; ONLY=DIR pic
 	@tests/run.sh integration $(ONLY)
 
 race: build-tests ## run the core's unit tests with the race detector
-	@CGO_ENABLED=1 tests/run.sh test mknetd/internal/{engine,records,ipam,kernel/batch} shim mk-agent \
-		internal/{job,link,linux,wakeup} -- -race
+	@tests/race.sh
 
 ##@ Check a release
 
-crash-short: build-tests ## kill the programs once at each crash point
-	@tests/slow/crash/make.sh short
+release: ## run all tests on one commit, and then make dist
+	@scripts/release.sh
 
-fuzz-short: setup ## run each fuzz target for 3 seconds
-	@scripts/fuzz.sh 3s
+# The other parts of the gate. CONTRIBUTING.md says what each one checks.
 
-upgrade: setup build build-crash reference ## upgrade from the last release, and play its manual on this build
+sweep: build-integration
+	@tests/run.sh sweep
+
+crash: build-tests
+	@TEST_LIMIT=$${TEST_LIMIT:-6h} tests/run.sh crash
+
+fuzz: setup
+	@scripts/fuzz.sh $${MKNET_STORIES:-3}s
+
+faults: build-integration
+	go run ./tests/slow/faults -only "$(ONLY)" -most $${MKNET_STORIES:-2}
+	$(if $(ONLY),,tests/run.sh faults)
+
+upgrade: setup build build-crash reference
 	@tests/slow/upgrade/make.sh
 
-vm: setup build-demo ## run real children, the verifier and strict mode on Linux 6.1
-	@tests/real/twokernel/make.sh $@
-
-runtimes: setup build reference engines ## run mknet under containerd, Docker, podman and Kubernetes
+runtimes: setup build reference engines
 	@tests/real/callers/make.sh $@
 	$(MAKE) kubernetes ONLY=smoke
 
-package: systemd ## try the package with systemd, and the demo on a new Debian 13
-	@SUITES=trixie AS=root scripts/fresh.sh 'make demo'
+callers: build-integration engines
+	@tests/real/callers/make.sh $@
 
-release: ## run all checks above on one commit, and then make dist
-	@scripts/release.sh
+clusters:
+	$(MAKE) kubernetes ONLY="$$(. tests/real/kubernetes/env.sh && echo $$gate_parts)"
 
-soak: ## after a release: all other tests; ONLY=crash picks some
-	$(if $(filter-out $(SOAK),$(ONLY)),$(error soak has only these parts: $(SOAK)))
-	@$(MAKE) --keep-going ONLY= $(or $(ONLY),$(SOAK))
+vm twokernel jobs kernels strict: setup build-demo reference
+	@tests/real/twokernel/make.sh $@
 
-$(SOAK): build-integration
-	@tests/soak.sh $@
+arm64: setup build dist-arm64
+	@tests/real/arm64/make.sh
+
+package: deb
+	SUITES=trixie AS=root scripts/fresh.sh 'make demo'
+	SUITES=bookworm AS=root scripts/fresh.sh scripts/try-deb.sh
 
 # Single rigs of the targets above.
 
@@ -129,10 +137,10 @@ kubernetes: setup reference
 
 SUITE ?= trixie
 
-systemd: setup dist-amd64
+systemd: setup deb
 	@scripts/setup.sh tests/real/systemd/packages.txt
 	@tests/real/systemd/image.sh $(SUITE) bin/systemd/$(SUITE)
-	@tests/real/systemd/run.sh bin/systemd/$(SUITE) bin/dist/*-amd64.deb
+	@tests/real/systemd/run.sh bin/systemd/$(SUITE) bin/dist/*-amd64.deb $(ONLY)
 
 # Checks that need micromamba or the internet.
 

@@ -51,3 +51,13 @@ why_no_private_host() {
 		echo "root may not make namespaces and load eBPF programs here, as in a container without --privileged"
 	fi
 }
+
+# keep_awake waits for a QEMU with -icount, and kills it after a time limit. QEMU 7.2 can sleep without a timer if its
+# guest is idle, and SIGALRM only wakes it.
+keep_awake() { # PID SECONDS
+	local limit=$((SECONDS + $2))
+	while kill -ALRM "$1" 2>/dev/null; do
+		[ $SECONDS -lt $limit ] || kill "$1"
+		sleep 2
+	done
+}

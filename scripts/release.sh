@@ -1,37 +1,60 @@
 #!/usr/bin/env bash
-# The steps of `make release`. It runs each target of the gate, and builds the release only if all pass on one commit.
+# The steps of `make release`. It runs each part of the gate, and builds the release only if all pass on one commit.
+# A second call goes on with the parts that have not passed on that commit.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/host.sh
-gate=(lint lint-ci test integration race crash-short fuzz-short upgrade vm runtimes package)
+# A guest needs one core, and so the two lanes run side by side.
+on_host=(lint lint-ci test integration race sweep crash fuzz faults upgrade runtimes callers clusters)
+in_guests=(demo vm twokernel jobs kernels strict arm64 systemd package)
 
 export MKNET_REQUIRE=all # a missing tool fails a test, instead of skipping it
-# These would let a target pass without all its tests, or with other programs.
-unset MAKEFLAGS TESTFLAGS ONLY SUITE ENCRYPT FIRST KUBERNETES MKNET_PROGRAMS MKNET_STORIES MKNET_HOARDERS
-unset "${!MKNET_CRASH_@}" "${!COMPAT_@}"
+# These would let a part pass without all its tests, or with other programs.
+unset MAKEFLAGS TESTFLAGS ONLY SUITE ENCRYPT ENGINE FIRST KERNELS KUBERNETES MKNET_PROGRAMS MKNET_STORIES MKNET_SEED MKNET_HOARDERS
+unset "${!MKNET_CRASH_@}" "${!UPGRADE_@}"
 
 commit=$(git rev-parse HEAD)
+results=bin/gate/$commit # PART.log, and PART.passed with its seconds
+
+is_on_commit() { [[ -z $(git status --porcelain) && $(git rev-parse HEAD) == "$commit" ]]; }
 check_commit() {
-	local changes
-	changes=$(git status --porcelain)
-	[[ -z $changes && $(git rev-parse HEAD) == "$commit" ]] ||
-		fail "release: the files differ from the commit $commit" "commit your changes, and run make release again"
+	is_on_commit || fail "release: the files differ from the commit $commit" "commit your changes, and run make release again"
+}
+
+run_lane() { # PART...
+	local part start
+	for part; do
+		[ ! -e "$results/$part.passed" ] || continue
+		is_on_commit || return 0
+		echo "== make $part"
+		start=$SECONDS
+		if make "$part" &>"$results/$part.log" </dev/null && is_on_commit; then
+			echo $((SECONDS - start)) >"$results/$part.passed"
+		else
+			echo "== $part has FAILED after $((SECONDS - start)) s: see $results/$part.log"
+		fi
+	done
 }
 
 check_commit
+mkdir -p "$results"
 scripts/vulncheck.sh --if-online
-summary=() failed=()
-trap 'exit 130' INT
-for target in "${gate[@]}"; do
-	echo "== make $target"
-	start=$SECONDS result=passed
-	if ! make "$target"; then
-		result=FAILED
-		failed+=("$target")
+make build-integration # before two lanes would build the same
+trap 'trap "" TERM; kill 0; exit 130' INT # a lane in the background ignores SIGINT
+run_lane "${in_guests[@]}" &
+run_lane "${on_host[@]}"
+wait
+check_commit
+
+failed=()
+for part in "${on_host[@]}" "${in_guests[@]}"; do
+	if [ -e "$results/$part.passed" ]; then
+		printf '%-12s passed in %d minutes\n' "$part" $((($(<"$results/$part.passed") + 30) / 60))
+	else
+		printf '%-12s FAILED\n' "$part"
+		failed+=("$part")
 	fi
-	summary+=("$target: $result, took $((SECONDS - start)) s")
-	check_commit
 done
-printf '%s\n' "" "${summary[@]}" "The gate took $((SECONDS / 60)) minutes on $commit."
+echo "This run of the gate took $((SECONDS / 60)) minutes on $commit."
 [ ${#failed[@]} = 0 ] || fail "release: nothing was built, because these failed: ${failed[*]}" "make ${failed[0]}"
 make dist

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs, upgrades, removes and purges the Debian package of bin/dist while a pod runs.
-# It changes this system, so use `make fresh`.
+# It changes this system, so use `make package`.
 set -euxo pipefail
 package=$(ls "$PWD"/bin/dist/*-"$(dpkg --print-architecture)".deb)
 

@@ -1,4 +1,4 @@
-# Each change gets the targets of .ci/run. Once a week, the other targets of `make release` and `make soak` run.
+# Each change gets the targets of .ci/run. Once a week, the other targets of `make release` run.
 # actionlint checks this file, but it has not run on GitHub.
 name: CI
 
@@ -102,9 +102,8 @@ jobs:
       fail-fast: false
       matrix:
         target:
-          [crash-short, fuzz-short, upgrade, vm, runtimes, package,
-           sweep, crash, churn, floods, load, daily, browsers, alerts, fuzz, faults, race-unit, race-node,
-           twokernel, jobs, child-workdays, kernels-child, kernels, strict, callers, walk, clusters, fresh]
+          [sweep, crash, fuzz, faults, upgrade, runtimes, callers, clusters,
+           vm, twokernel, jobs, kernels, strict, arm64, systemd, package]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     env:

@@ -74,12 +74,27 @@ bench_proxy() {
 	go_test -v -run '^TestCostBehindAProxy$' ./tests/node/hostnames
 }
 
+# `make integration` has the short form of this part, and of the next.
+bench_floods() {
+	make -s build-tests
+	limit=1h MKNET_FLOODS=1 go_test -v -p 1 -parallel 1 -run '^Test(Floods|HostileGuest|HonestClients)$' \
+		./tests/slow/attack ./tests/node/hostile | grep -Ev '^ *(=== |--- PASS)'
+}
+
+bench_load() {
+	make -s build-tests
+	limit=1h MKNET_LOAD=1 go_test -v -parallel "${LOAD_HOSTS:-2}" ./tests/slow/load
+	go test -run '^$' -bench NewFlow -benchtime 1x ./tests/slow/load
+}
+
+bench_kubernetes() { make kubernetes ONLY="load life"; }
+
 bench_cluster() {
 	go test -run '^$' -bench '^BenchmarkCluster$' -benchtime 1x -count 3 -timeout 30m ./mknetd/internal/optional/cluster
 	go_test -v -run '^TestAllowListChangesSoon$' ./mknetd/internal/optional/cluster
 }
 
-parts=(vm pump children pods policy node sandbox proxy job cluster)
+parts=(vm pump children pods policy node sandbox proxy job cluster floods load kubernetes)
 for part; do
 	[[ " ${parts[*]} " == *" $part "* ]] || { echo "bench: there is no part $part; use: ${parts[*]}" >&2; exit 2; }
 done

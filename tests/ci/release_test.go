@@ -8,39 +8,56 @@ import (
 	"mknet/tests/lab/suite"
 )
 
-// releaseRepository has one commit, and a make that prints its target and the variable ONLY. For the target $AT,
-// that make runs $DO.
+// releaseRepository has one commit, and a make that notes its target and the variable ONLY in bin/ran. For the target
+// $AT, that make runs $DO.
 const releaseRepository = `set -e
-mkdir bin scripts; cp "$0"/scripts/{release,host}.sh scripts; echo /bin/ > .gitignore
+mkdir bin scripts; cp "$0"/scripts/{release,host}.sh scripts; echo /bin/ > .gitignore; touch bin/ran
 printf '#!/bin/sh\n' > scripts/vulncheck.sh
-printf '#!/bin/bash\necho "target $1${ONLY:-}"; [ "$1" != "$AT" ] || eval "$DO"\n' > bin/make
+printf '#!/bin/bash\necho "target $1${ONLY:-}" >> bin/ran; [ "$1" != "$AT" ] || eval "$DO"\n' > bin/make
 chmod +x bin/make scripts/*; PATH=$PWD/bin:$PATH
 commit() { git add -A; git -c user.name=test -c user.email=test@example.org commit -qm change --allow-empty; }
 export -f commit
 git init -q -b main; commit
+trap 'cat bin/ran' EXIT
 `
 
+func partsOfGate(t *testing.T) []string {
+	return wordsIn(t, "scripts/release.sh", `(?m)^(?:on_host|in_guests)=\((.*)\)`)
+}
+
 func TestReleaseIsBuiltOnlyAfterTheWholeGateOnOneCommit(t *testing.T) {
-	const gate = "lint lint-ci test integration race crash-short fuzz-short upgrade vm runtimes package"
+	const failedOnce = "AT=race DO=false scripts/release.sh || : > bin/ran;"
+	gate := strings.Join(partsOfGate(t), " ")
 	for _, c := range []struct {
 		name, before, targets, says string
 		status                      int
 	}{
-		{"all pass", "", gate + " dist", "The gate took 0 minutes", 0},
-		{"a variable would pick tests", "ONLY=some", gate + " dist", "package: passed", 0},
+		{"all pass", "", gate + " dist", "the gate took 0 minutes", 0},
+		{"a variable would pick tests", "ONLY=some", gate + " dist", "package      passed in 0 minutes", 0},
 		{"a target fails", "AT=race DO=false", gate, "these failed: race", 1},
 		{"the last target fails", "AT=package DO=false", gate, "these failed: package", 1},
-		{"a new file", "touch new.go;", "", "differ from the commit", 1},
-		{"an edit meanwhile", "AT=test DO='echo >> .gitignore'", "lint lint-ci test", "differ from the commit", 1},
-		{"a commit meanwhile", "AT=package DO=commit", gate, "differ from the commit", 1},
+		{"a second run", failedOnce, "race dist", "race         passed", 0},
+		{"a second run on another commit", failedOnce + "commit;", gate + " dist", "race         passed", 0},
+		{"an edit before the gate", "AT=build-integration DO='touch new.go'", "", "differ from the commit", 1},
 	} {
 		out, status := run(t, releaseRepository+c.before+" scripts/release.sh")
 		var targets []string
 		for _, found := range regexp.MustCompile(`(?m)^target (.*)`).FindAllStringSubmatch(out, -1) {
 			targets = append(targets, found[1])
 		}
-		if status != c.status || strings.Join(targets, " ") != c.targets || !strings.Contains(out, c.says) {
-			t.Errorf("%s: status %d, want %d, the targets %q and %q\n%s", c.name, status, c.status, c.targets, c.says, out)
+		want := strings.Fields("build-integration " + c.targets)
+		wantSame(t, c.name, targets, want)
+		if status != c.status || !strings.Contains(out, c.says) {
+			t.Errorf("%s: status %d, want %d and %q\n%s", c.name, status, c.status, c.says, out)
+		}
+	}
+}
+
+func TestReleaseRefusesChangedFiles(t *testing.T) {
+	for _, before := range []string{"touch new.go;", "AT=test DO='echo >> .gitignore'", "AT=package DO=commit"} {
+		out, status := run(t, releaseRepository+before+" scripts/release.sh")
+		if status != 1 || strings.Contains(out, "target dist") || !strings.Contains(out, "differ from the commit") {
+			t.Errorf("%s: status %d, want a refusal\n%s", before, status, out)
 		}
 	}
 }

@@ -24,8 +24,6 @@ func wordsIn(t *testing.T, file, pattern string) []string {
 	return words
 }
 
-func partsOfSoak(t *testing.T) []string { return wordsIn(t, "Makefile", `(?s)\nSOAK := (.*?)\n\n`) }
-
 func wantSame(t *testing.T, what string, got, want []string) {
 	t.Helper()
 	if len(want) == 0 || !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) {
@@ -42,8 +40,14 @@ func TestHelpFitsOnOneScreen(t *testing.T) {
 	}
 }
 
-func TestEachPartOfSoakHasItsSteps(t *testing.T) {
-	wantSame(t, "tests/soak.sh", wordsIn(t, "tests/soak.sh", `(?m)^([a-z][a-z |-]*)\) #`), partsOfSoak(t))
+func TestPagesListEachPartOfTheGate(t *testing.T) {
+	gate := partsOfGate(t)
+	wantSame(t, "the table of CONTRIBUTING.md", wordsIn(t, "CONTRIBUTING.md", "(?m)^\\|[^|]*\\| `make ([a-z0-9-]+)` \\|"), gate)
+	for _, target := range wordsIn(t, "docs/tested.md", "`make ([a-z0-9-]+)`") {
+		if !slices.Contains(gate, target) && target != "release" && target != "bench" {
+			t.Errorf("docs/tested.md names make %s, which the gate does not run", target)
+		}
+	}
 }
 
 func TestWorkflowRunsEachTarget(t *testing.T) {
@@ -51,13 +55,12 @@ func TestWorkflowRunsEachTarget(t *testing.T) {
 	eachChange := wordsIn(t, ".ci/run", `make --keep-going (.*)`)
 	wantSame(t, "the workflow for a change", wordsIn(t, workflow, `target: \[(.*)\]`), eachChange)
 
-	gate := wordsIn(t, "scripts/release.sh", `gate=\((.*)\)`)
-	rest := slices.DeleteFunc(gate, func(target string) bool { return slices.Contains(eachChange, target) })
-	wantSame(t, "the weekly workflow", wordsIn(t, workflow, `target:\n([^\]]*)`), append(rest, partsOfSoak(t)...))
+	rest := slices.DeleteFunc(partsOfGate(t), func(target string) bool { return slices.Contains(eachChange, target) })
+	wantSame(t, "the weekly workflow", wordsIn(t, workflow, `target:\n([^\]]*)`), rest)
 }
 
 func TestPagesNameRealTargets(t *testing.T) {
-	targets := append(wordsIn(t, "Makefile", `(?m)^([a-z][a-z0-9 -]*):`), partsOfSoak(t)...)
+	targets := wordsIn(t, "Makefile", `(?m)^([a-z][a-z0-9 -]*):`)
 	err := fs.WalkDir(os.DirFS(repository), ".", func(path string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:

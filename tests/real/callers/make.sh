@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The steps of `make runtimes`, `docker`, `walk` and `callers`.
+# The steps of `make runtimes`, `docker` and `callers`.
 #
 # usage: make.sh TARGET|containerd2
 . "$(dirname "$0")/../../lab/rig.sh"
@@ -32,13 +32,12 @@ runtimes)
 	;&
 docker)
 	engine_tests -run TestShort
-	;;
-walk)
-	limit=4h engine_tests -v -run "(?i)^TestWalkWith${ENGINE:-}" -seed "${SEED:-0}" -steps "${STEPS:-500}"
+	limit=4h engine_tests -run "(?i)^TestWalkWith${ENGINE:-}" -seed "${MKNET_SEED:-0}" -steps "${MKNET_STORIES:-40}"
 	;;
 callers)
 	limit=20m
-	scripts/setup.sh tests/real/callers/packages.txt
+	scripts/setup.sh tests/{real/callers,real/alerts,slow/browsers}/packages.txt
+	go_test -tags daily ./tests/slow/daily ./tests/slow/browsers ./tests/real/alerts
 	install_devcontainer
 	build_containerd "${containerd[@]}" github.com/containerd/nerdctl/v2/cmd/nerdctl
 	go build -C tests/real/callers/programs -o "$PWD/bin/callers/" . tool

@@ -22,6 +22,7 @@ dns=$(first_of 10.96.0.10 fd00:96::10)
 api=https://${address[node1]}:6443
 release=$repo/bin/release
 older_servers="1.30 1.33" # for the part manifest
+gate_parts="manifest tenants rollout nodes allow services dns slips reuse denials encrypt upgrade" # of `make clusters`
 all_parts="manifest smoke tenants rollout nodes allow services dns slips reuse denials encrypt load upgrade life upstream upstream6"
 
 on() { # HOST COMMAND...: runs a command on a host of the cluster

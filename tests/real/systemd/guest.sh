@@ -22,6 +22,7 @@ add_pod() { # NAME [KEYS]
 }
 # The router has no route to pods, so a reply also proves the masquerade.
 reaches_outside() { ip netns exec "$1" curl -fsS -m 15 http://198.51.100.1; }
+refuses_other_host() { ip netns exec "$1" curl -4sS -m 60 -H 'Host: other.test' http://allowed.test | grep 'does not allow'; }
 no_files_left() { [ -z "$(find /etc /opt /usr /var/lib -xdev -iname '*mknet*' -o -name mk-cni)" ]; }
 nothing_left() {
 	no_files_left
@@ -99,11 +100,12 @@ step_guests() {
 step_names() {
 	eventually systemctl is-active mknetd-names
 	add_pod named
-	echo '{egressDefault: reject, egress: [{to: [{domain: allowed.test}]}]}' | mknetd policy set named -f -
+	echo allowed.test:80 | mknetd policy set named -f -
 	by_name() { ip netns exec named curl -4fsS -m 60 "http://$1.test"; }
 	not reaches_outside named
 	eventually by_name allowed
 	not by_name other
+	refuses_other_host named
 	worker() { pgrep -u nobody -fx mknetd-names; }
 	old=$(worker)
 	systemctl reload mknetd-names
@@ -196,6 +198,37 @@ step_after_reboot() {
 	ufw route delete deny from 10.66.0.0/16
 	eventually reaches_outside a
 	mknetd doctor
+}
+
+# pods_work checks a pod without a list, and one with a list.
+pods_work() {
+	eventually reaches_outside a
+	eventually ip netns exec listed curl -4fsS -m 15 http://allowed.test
+	refuses_other_host listed
+}
+
+step_docker() {
+	add_pod listed '"mode": "veth", "list": {"entries": ["allowed.test:80"]}'
+	ufw disable
+	systemctl start docker
+	pods_work
+	eventually mknetd doctor
+	systemctl stop docker docker.socket
+}
+
+# The step pastes doctor's advice.
+step_firewalld() {
+	systemctl start firewalld
+	eventually not reaches_outside a
+	advice=$(mknetd doctor | grep -om 1 'firewall-cmd --.*--reload' || true)
+	bash -ec "${advice:?}"
+	pods_work
+	eventually mknetd doctor
+}
+
+step_closed_port() {
+	systemctl is-active closed-port || systemd-run --unit closed-port busybox httpd -f -p 7777 -h /etc
+	eventually curl -fsS http://localhost:7777/hostname
 }
 
 step_wrong_configuration() {

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Makes the disk of a Debian guest with systemd, networkd, ufw and the packages that the
+# Makes the disk of a Debian guest with systemd, networkd, ufw, firewalld, Docker and the packages that the
 # README names. It has nothing of mknet, so later runs use it again.
 #
 # usage: image.sh SUITE OUT    OUT gets disk, vmlinuz, initrd, and key for ssh
@@ -20,10 +20,11 @@ cp /etc/hosts "$root/etc/"
 apt-config dump Acquire::http >"$root/etc/apt/apt.conf.d/proxy"
 printf '#!/bin/sh\nexit 101\n' | install /dev/stdin "$root/usr/sbin/policy-rc.d"
 inside apt-get -o DPkg::Options::=--force-unsafe-io install -y --no-install-recommends \
-	linux-image-cloud-amd64 zstd systemd-sysv udev dbus openssh-server ufw nftables \
+	linux-image-cloud-amd64 zstd systemd-sysv udev dbus openssh-server ufw nftables firewalld docker.io docker-cli \
 	iptables containerd containernetworking-plugins iproute2 iputils-ping procps curl busybox-static
 inside apt-get clean
 inside systemctl enable systemd-networkd
+inside systemctl disable firewalld docker docker.socket # steps start them
 inside systemctl mask apt-daily.timer apt-daily-upgrade.timer # they would lock dpkg
 # The guest has no mirror, and apt is slow with its lists.
 rm -r "$root/usr/sbin/policy-rc.d" "$root"/var/lib/apt/lists/*

@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
 # Boots a guest of image.sh in QEMU, and runs the steps of guest.sh in it. The guest's only
-# network is a TAP in a private namespace, and its disk forgets all changes. It needs a free
-# CPU core: with a fifth of one, an ADD in the guest exceeds its time limit.
+# network is a TAP in a private namespace, and its disk forgets all changes.
 #
 # usage: run.sh IMAGE PACKAGE [STEP...]
 set -euo pipefail
@@ -10,23 +9,26 @@ trap 'exit 130' INT TERM
 here=$(dirname "$0") image=$1 package=$2
 shift 2
 . "$here/../../../scripts/host.sh"
-[ $# -gt 0 ] || set -- install kernel wrong_kubeconfig containers networkd provision guests names restart crash failing_starts nftables journal ufw \
-	reboot after_reboot wrong_configuration upgrade remove purge
+[ $# -gt 0 ] || set -- install kernel wrong_kubeconfig containers networkd provision guests names restart crash failing_starts nftables journal ufw stranger \
+	reboot after_reboot docker firewalld stranger wrong_configuration upgrade remove purge
 
 ip -batch - <<'IP'
 link set lo up
 tuntap add tap0 mode tap
 address add 198.51.100.1/24 dev tap0
 link set tap0 up
+address add 10.66.9.9/32 dev tap0
+address add 172.30.9.9/32 dev tap0
+address add 203.0.113.7/32 dev tap0
 IP
 mkdir -p "$image/www"
 echo outside >"$image/www/index.html"
 busybox httpd -h "$image/www"
-dnsmasq --conf-file=/dev/null --pid-file= --no-resolv --no-hosts --local=/test/ --address=/test/198.51.100.1
+dnsmasq --conf-file=/dev/null --pid-file= --no-resolv --no-hosts --local=/test/ --address=/test/203.0.113.7
 # Software emulation on a busy machine is slow, so the boot gets time and skips needless work.
 options='root=/dev/vda rw console=ttyS0 quiet no_timer_check mitigations=off lsm=landlock systemd.default_timeout_start_sec=900'
 options+=' systemd.condition_needs_update=no systemd.getty_auto=no systemd.mask=e2scrub_reap.service'
-cpu=(-accel tcg)
+cpu=(-accel tcg -icount shift=0) # the guest's clock counts instructions, so a busy machine breaks no time limit there
 if has_kvm; then cpu=(-accel kvm -accel tcg); fi
 # emulatedCPUs in internal/child/preset has the reason for maxcpus.
 qemu-system-x86_64 "${cpu[@]}" -smp 1,maxcpus=2 -m 2G -nodefaults -display none -serial "file:$image/console" \
@@ -34,6 +36,7 @@ qemu-system-x86_64 "${cpu[@]}" -smp 1,maxcpus=2 -m 2G -nodefaults -display none 
 	-drive "file=$image/disk,format=raw,if=virtio,snapshot=on" -device virtio-rng-pci \
 	-nic tap,ifname=tap0,script=no,downscript=no,model=virtio-net-pci &
 qemu=$!
+keep_awake $qemu 7200 &
 
 guest() {
 	timeout 30m ssh -F none -i "$image/key" -o UserKnownHostsFile="$image/hosts" -o StrictHostKeyChecking=accept-new \
@@ -47,8 +50,19 @@ wait_for_boot() {
 	done
 	guest 'systemctl is-system-running --wait >/dev/null; touch /run/old-boot'
 }
+# stranger_is_refused asks for a port that the firewall closes, also from addresses that lie in mknet's pools.
+stranger_is_refused() {
+	local address
+	guest bash guest.sh closed_port || return
+	for address in 198.51.100.1 10.66.9.9 172.30.9.9; do
+		guest -b $address true || return # the way to the host works
+		! curl -sS -m 5 --noproxy '*' --interface $address http://198.51.100.10:7777 || return
+	done
+}
 step() {
-	if [ "$1" = reboot ]; then
+	if [ "$1" = stranger ]; then
+		stranger_is_refused
+	elif [ "$1" = reboot ]; then
 		guest systemctl reboot || true # the connection may end first
 		wait_for_boot
 	else

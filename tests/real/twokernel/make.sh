@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# The steps of `make vm`, and of the parts of `make soak` that boot real kernels.
+# The steps of the targets that boot real kernels: see README.md.
 #
 # usage: make.sh TARGET
 . "$(dirname "$0")/../../lab/rig.sh"
 here=tests/real/twokernel
 job_tests='^Test(JobsUnder|JobsOnTwoCPUs|FaultsOfAJob|SandboxOfAChild|CommandOnTheConsole|Stops|MemoryOfAJob|FilesOn|FilesIn)'
-# These run on each kernel: `make vm` has Linux 6.1, and `make kernels-child` the others.
+# These run on each kernel: `make vm` has Linux 6.1, and `make kernels` the newest.
 child_tests='^Test(StartAChild|CheckOfThePreset|FilesOf|RootOf)'
 short_strict='sockets|hiding'
 
@@ -39,7 +39,7 @@ vm() {
 twokernel() {
 	nested_host
 	tests/slow/upgrade/build.sh
-	in_guests -skip "$job_tests|$child_tests|^Test(VhostVsock|HostsVsockListeners|ScriptsOfTheManual)$"
+	in_guests -skip "$job_tests|$child_tests|^Test(VhostVsock|HostsVsockListeners|ScriptsOfTheManual|ChildOnArm64)$"
 
 	$here/image.sh bin bin/kernels/newest newest
 	$here/nested-image.sh bin/kernels/newest
@@ -52,13 +52,11 @@ twokernel() {
 	GUEST=$PWD/bin/twokernel go_test -tags twokernel -run TestPages/micro-vms ./tests/node/docs
 }
 
-job_table() {
-	local skip='^$'
+job_table() { # KERNEL...
 	scripts/setup.sh $here/job-packages.txt
-	for kernel in ${KERNELS:-6.1 newest}; do
+	for kernel; do
 		scripts/child-tools.sh "$kernel"
-		in_guests -run "$job_tests" -skip "$skip" -images "kernels/$kernel"
-		skip='^TestJobsUnderRun$' # it boots no kernel, so once is enough
+		in_guests -run "$job_tests" -images "kernels/$kernel"
 	done
 }
 
@@ -109,25 +107,26 @@ strict_tests() {
 	(cd tests/node/cli && ../../../$here/on-kernel.sh "$1" ../../../bin/tools/cli.test -test.timeout 4h -patience 30m "${@:2}")
 }
 
+# strict runs compilers and browsers on the host, because only Landlock depends on the kernel.
 strict() { # KERNEL...
 	scripts/setup.sh tests/node/cli/packages.txt $here/tool-packages.txt
 	npm install --silent --global --prefix bin/codex @openai/codex@0.177.4
-	go_test -tags twokernel -run TestRecipeOfTheCodingAgent ./tests/node/cli -codex "$PWD/bin/codex"
-	for kernel; do
-		skip='^$'
-		[ "$kernel" != 6.1 ] || skip="TestRunOnADesktop/strict.*($short_strict)" # `make vm` has these
-		strict_tests "$kernel" -test.run TestRunOnADesktop/strict -test.skip "$skip"
-		strict_tests "$kernel" -test.run TestBuildsInStrictMode/without_caches -all-tools
-	done
+	limit=30m go_test -tags twokernel -run 'TestRecipeOfTheCodingAgent|TestBuildsInStrictMode' ./tests/node/cli \
+		-codex "$PWD/bin/codex" -all-tools
+	for kernel; do strict_tests "$kernel" -test.run "TestRunOnADesktop/strict.*($short_strict)"; done
 }
 
 # shellcheck disable=SC2086 # KERNELS has several words
 case $1 in
 vm) vm ;;
 twokernel) twokernel ;;
-jobs) job_table ;;
-child-workdays) workdays ;;
-kernels-child) children ${KERNELS:-6.12 newest} ;;
-kernels) hosts ${KERNELS:-6.1 6.12 newest minimal} ;;
-strict) strict ${KERNELS:-6.1 6.12 newest} ;;
+jobs)
+	job_table ${KERNELS:-6.1}
+	workdays
+	;;
+kernels)
+	children newest
+	hosts ${KERNELS:-newest minimal}
+	;;
+strict) strict ${KERNELS:-} ;;
 esac

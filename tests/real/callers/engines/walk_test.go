@@ -35,7 +35,7 @@ func walkOfFlags(engine string) walk.Plan {
 }
 
 func walkIsClean(t *testing.T, plan walk.Plan) {
-	replay := fmt.Sprintf("make walk ENGINE=%s SEED=%d STEPS=%d", plan.Engine, plan.Seed, plan.Steps)
+	replay := fmt.Sprintf("make docker ENGINE=%s MKNET_SEED=%d MKNET_STORIES=%d", plan.Engine, plan.Seed, plan.Steps)
 	t.Log("to repeat this walk:", replay)
 	h := newHost(t, plan.Engine)
 	faults := walk.Play(t, h.forWalk(t), plan)
