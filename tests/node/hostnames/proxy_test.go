@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -304,6 +305,12 @@ func TestLifeOfTunnels(t *testing.T) {
 	var open []client
 	for range 1000 {
 		open = append(open, b.toProxy(t, netlab.IPv4).tunnel(t, "ok.test:22").greeted(t))
+	}
+	const memoryOfChildren = `for pid in $(cat /proc/$0/task/*/children); do cat /proc/$pid/status; done |
+		awk '/^RssAnon/ { sum += $2 } END { print sum }'`
+	status := netlab.Shell(t, memoryOfChildren, fmt.Sprint(l.Resolver.Process.Pid))
+	if kibibytes, err := strconv.Atoi(strings.TrimSpace(status)); err != nil || kibibytes > 120<<10 {
+		t.Errorf("the relay has %d KiB with 1,000 tunnels, want at most 120 MiB: %v", kibibytes, err)
 	}
 	l.Stop(t)
 	b.toProxy(t, netlab.IPv4).send(t, connectTo("bad.test:22", password)).isRefused(t)

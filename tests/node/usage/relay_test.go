@@ -14,19 +14,28 @@ import (
 )
 
 // The relay for port 80 splits a connection. Its bytes count once, and the limit holds in both directions.
-func TestRelayIsCountedAndLimited(t *testing.T) {
+func TestRelayIsCountedAndLimited(t *testing.T) { relayIsCountedAndLimited(t, sites.New(t), "ok.test") }
+
+// The web server stands in for the proxy, because it takes a whole URL too.
+func TestProxyIsCountedAndLimited(t *testing.T) {
+	relayIsCountedAndLimited(t, sites.New(t, "proxy: far.proxy.test:80"), "far.proxy.test")
+}
+
+func relayIsCountedAndLimited(t *testing.T, c *sites.CDN, server string) {
 	const rate, size = 8e6, 400_000 // 0.4 s
-	c := sites.New(t)
 	sites.ServeWeb(t, c.Internet)
 	w := c.BootWorkload(t, "veth", "box", withLimit(endpoint.Bandwidth{IngressRate: rate, EgressRate: rate}))
 	c.Confine(t, "box", "ok.test:80")
-	sites.Resolve(t, w, "ok.test")
+	sites.Resolve(t, w, server)
 	atPeer := startCuttingCapture(t, c.Internet)
 	atTenant := startCuttingCapture(t, w.Namespace)
 	start := usageOf(t, c.Node, w)
 	ask := func(f netlab.Family, host, path string, body []byte) (reply []byte, took time.Duration) {
 		began := time.Now()
-		conn := sites.Dial(t, w, sites.Address(f, "ok.test"), 80)
+		conn := sites.Dial(t, w, sites.Address(f, server), 80)
+		if server != "ok.test" {
+			path = "http://" + host + path
+		}
 		const request = "POST %s HTTP/1.1\r\nHost: %s\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s"
 		_, err := fmt.Fprintf(conn, request, path, host, len(body), body)
 		netlab.Must(t, err)
