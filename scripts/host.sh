@@ -56,6 +56,7 @@ why_no_private_host() {
 # guest is idle, and SIGALRM only wakes it.
 keep_awake() { # PID SECONDS
 	local limit=$((SECONDS + $2))
+	sleep 20 # SIGALRM would end a QEMU that is still starting
 	while kill -ALRM "$1" 2>/dev/null; do
 		[ $SECONDS -lt $limit ] || kill "$1"
 		sleep 2
