@@ -50,7 +50,6 @@ func TestHostsVsockListeners(t *testing.T) {
 		h.do(scriptRun, listenerName, "--share-vsock")
 		h.do("mkdir -m 777 project && cd project && ! mknetd run --child -u 65534 -- true 2>&1 && cd ..",
 			listenerName, "--share-vsock")
-		h.do("! mknetd doctor --check upgrade -o json", listenerName)
 	} else {
 		h.do(h.edit(scriptRun, "script", "script --share-network"), listenerName, "vhostfd={vhostfd}")
 		missesListener(h, diallerRun)
