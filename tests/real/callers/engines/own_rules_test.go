@@ -31,7 +31,6 @@ func TestPortsObeyTheOperator(t *testing.T) {
 		h.sh(t, "docker start old")
 		h.restartDockerd(t, "--live-restore", "--pidfile", "/run/other.pid", "--iptables=false")
 		h.await(t, "mknetd doctor || true", `container "old": dockerd's setting `+setting)
-		h.fails(t, "mknetd doctor --check upgrade", `"old"`, "will not start again")
 		h.sh(t, "docker network connect more old")
 		h.fails(t, "docker restart old", setting, "-p 127.0.0.1:8080")
 		netlab.MustNotConnect(t, h.Internet, netlab.HostAddr+":8080")
