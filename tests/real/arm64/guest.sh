@@ -117,7 +117,10 @@ step_initrd() {
 	sync /dev/vdb
 }
 
-step_datapath() { MKNET_REQUIRE=all /root/datapath.test -test.run '^Test(FromContainer|ToContainer|NearMiss)' -test.timeout 1h; }
+step_datapath() {
+	MKNET_REQUIRE=all /root/datapath.test -test.timeout 1h \
+		-test.run '^Test(FromContainer|ToContainer|NearMiss|PodToPod|PolicySemantics|PolicyOnGSO|TCPConnection|TraceSync$)'
+}
 
 [ "$1" = boot ] || set -euxo pipefail
 "step_$1" "${@:2}"

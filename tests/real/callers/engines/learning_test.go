@@ -13,7 +13,7 @@ func TestShortThreeTiersByThePage(t *testing.T) {
 	commands := h.pageCommands(t, "Learn the lists of a project")
 	const upElsewhere = "mkdir -p src; (cd src; docker compose up -d; cd /; docker compose -f /opt/shop/compose.yaml up -d)\n"
 	commands = strings.ReplaceAll(commands, "mknetd policy enforce", upElsewhere+"mknetd policy enforce")
-	h.sh(t, "$E tag box node:24; $E tag box nginx; $E tag box postgres:17\n"+strings.ReplaceAll(commands, "docker compose down", ": "),
+	h.sh(t, "$E tag box node:26; $E tag box nginx; $E tag box postgres:17\n"+strings.ReplaceAll(commands, "docker compose down", ": "),
 		"example.org: used by shop-backend-1; also opens for shop-web-1", "the database reaches no site")
 	const compose = "cd /opt/shop; docker compose "
 	wantLearned := func(sites string) {

@@ -43,7 +43,7 @@ func TestPageWithPodman(t *testing.T) { followPage(t, "podman") }
 // followPage gives the local image the names of the page's images, because a private host has no registry.
 func followPage(t *testing.T, engine string) {
 	h := newHost(t, engine)
-	h.sh(t, `for name in fedora busybox node:24; do $E tag box $name; done
+	h.sh(t, `for name in fedora busybox node:26; do $E tag box $name; done
 		$E import --change 'CMD ["/bin/sleep", "600"]' /opt/image.tar postgres:17`)
 	h.sh(t, h.pageCommands(t, "Confine a container"), "site example.org", "not on the list")
 	h.sh(t, h.pageCommands(t, "Publish a port"), "127.0.0.1:8080")

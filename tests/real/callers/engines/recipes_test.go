@@ -22,7 +22,7 @@ printf '%s\n' root:x:0:0::/tmp:/bin/sh nobody:x:65534:65534::/: >etc/passwd
 echo nogroup:x:65534: >etc/group
 echo 'daemon off; events {} http { include conf.d/*.conf; }' >etc/nginx/nginx.conf
 tar -c . | $E import --change 'ENV PATH=/bin' --change 'ENV CURL_HOME=/etc' --change 'CMD ["nginx"]' - nginx
-for name in fedora busybox node:24; do $E tag nginx $name; done
+for name in fedora busybox node:26; do $E tag nginx $name; done
 `
 
 func hostForRecipes(t *testing.T, engine string) *host {
