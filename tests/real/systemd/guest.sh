@@ -220,8 +220,9 @@ step_docker() {
 step_firewalld() {
 	systemctl start firewalld
 	eventually not reaches_outside a
-	advice=$(mknetd doctor | grep -om 1 'firewall-cmd --.*--reload' || true)
-	bash -ec "${advice:?}"
+	mknetd doctor | tee findings || true
+	advice=$(grep -om 1 'firewall-cmd --.*--reload' findings)
+	bash -ec "$advice"
 	pods_work
 	eventually mknetd doctor
 }

@@ -34,6 +34,6 @@ func TestCheckOnVhostVsock(t *testing.T) {
 	h := virtualHost(t)
 	h.startDaemon("mknetd")
 	h.do("modprobe vhost_vsock") // as in the README
-	example := h.do(`mknetd child check --help | grep -A 2 'check --kernel'`)
+	example := h.do(`mknetd child check --help | sed -n '/check --kernel/,/[^\\]$/p'`)
 	t.Log(h.do(h.edit(example, "mknetd child check ", shortCheck), allPassed))
 }

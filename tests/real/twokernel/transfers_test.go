@@ -74,7 +74,8 @@ func testTransfers(t *testing.T, shimDir, agentDir string) {
 			l.wantSession(sealed)
 			l.child.do("nstat -asz TcpInCsumErrors | tr -s ' '", "TcpInCsumErrors 0 ")
 			l.host.do("ip netns exec internet nstat -asz TcpInCsumErrors | tr -s ' '", "TcpInCsumErrors 0 ")
-			if !sealed { // under emulation, a sealed link may be too slow to count as busy
+			// Under emulation, a sealed link may be too slow to count as busy. An agent of 0.10 needs two lanes for that.
+			if !sealed && agentDir == "." {
 				l.child.do("ip link show mkn0", "qdisc pfifo ", "qlen 1000")
 				l.checkPriorities()
 			}
