@@ -15,6 +15,14 @@ import (
 	"mknet/tests/lab/node"
 )
 
+// podForGuest accepts other networks, because the veth that stands in for a TAP would count as one.
+func (h *host) podForGuest(t *testing.T) *pod {
+	t.Helper()
+	plugin := h.plugin(first)
+	plugin["otherNetworks"] = true
+	return attach(t, container(t), "eth0", first, plugin)
+}
+
 // guest moves the pod's addresses to another network stack, behind the link tap0.
 func guest(t *testing.T, p *pod) *netlab.Namespace {
 	t.Helper()
@@ -31,7 +39,7 @@ tc filter add dev eth0 ingress u32 match u32 0 0 action mirred egress mirror dev
 tc filter add dev tap0 ingress u32 match u32 0 0 action mirred egress redirect dev eth0`
 
 func ownStack(t *testing.T, h *host) {
-	p := h.pod(t)
+	p := h.podForGuest(t)
 	sandbox := guest(t, p)
 	sh(t, p.Namespace, copyFrames)
 	h.leftAlone(t, p)
@@ -43,7 +51,7 @@ func ownStack(t *testing.T, h *host) {
 
 // The kernel's argument ip= makes such a route. ptp needs proxy_arp for it.
 func wholePrefix(t *testing.T, h *host) {
-	p := h.pod(t)
+	p := h.podForGuest(t)
 	vm := guest(t, p)
 	sh(t, p.Namespace, copyFrames)
 	sh(t, vm, "ip route add "+first.prefix()+" dev eth0")

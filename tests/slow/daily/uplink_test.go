@@ -86,7 +86,7 @@ func administratorDenies(t *testing.T, h *host) {
 		return nil
 	})
 	if h.mknet != nil {
-		h.mknet.DoctorNames(t, "iptables filter FORWARD", "--dport 80")
+		h.mknet.WantTrace(t, h.peer.addr, netlab.At(family.Internet, 80), "no: ", "FORWARD", "--dport 80")
 	}
 	query(t, h.peer.Namespace, 0, family.Internet, "?")
 }
