@@ -62,11 +62,15 @@ step_containers() {
 
 step_networkd() {
 	add_pod a
-	unmanaged() { networkctl list 'lxc*' | grep unmanaged; }
-	eventually unmanaged
+	unmanaged() { networkctl list "$1" | grep unmanaged; }
+	eventually unmanaged 'lxc*'
 	systemctl restart systemd-networkd
 	eventually reaches_outside a
 	not logged event=repaired
+	# The link of doctor's probe lives too briefly for networkctl.
+	ip link add lxc-probe up type veth peer mknet-probe
+	eventually unmanaged lxc-probe
+	ip link del lxc-probe
 }
 
 step_provision() {
