@@ -23,7 +23,8 @@ add_pod() { # NAME [KEYS]
 # The router has no route to pods, so a reply also proves the masquerade.
 reaches_outside() { ip netns exec "$1" curl -fsS -m 15 http://198.51.100.1; }
 refuses_other_host() { ip netns exec "$1" curl -4sS -m 60 -H 'Host: other.test' http://allowed.test | grep 'does not allow'; }
-no_files_left() { [ -z "$(find /etc /opt /usr /var/lib -xdev -iname '*mknet*' -o -name mk-cni)" ]; }
+# The zone in firewalld is the operator's.
+no_files_left() { [ -z "$(find /etc /opt /usr /var/lib -xdev -iname '*mknet*' ! -path '/etc/firewalld/*' -o -name mk-cni)" ]; }
 nothing_left() {
 	no_files_left
 	local kernel

@@ -2,7 +2,12 @@
 
 package twokernel
 
-import "testing"
+import (
+	"strings"
+	"testing"
+
+	"mknet/tests/lab/suite"
+)
 
 const (
 	// shortCheck waits as long as emulation on a busy machine needs.
@@ -29,11 +34,20 @@ func TestCheckOfOwnLauncher(t *testing.T) {
 	t.Log(h.do(check, allPassed))
 }
 
-// TestCheckOnVhostVsock runs the launcher of the command's help, with Debian's kernel as the host too.
-func TestCheckOnVhostVsock(t *testing.T) {
-	h := virtualHost(t)
+// TestCheckOfTheHelp runs the launcher of the command's help. Its long form has a real vhost_vsock, and so boots
+// three children inside a guest.
+func TestCheckOfTheHelp(t *testing.T) {
+	const printExample = `mknetd child check --help | sed -n '/check --kernel/,/[^\\]$/p'`
+	if suite.IsLong() {
+		h := virtualHost(t)
+		h.startDaemon("mknetd")
+		h.do("modprobe vhost_vsock") // as in the README
+		t.Log(h.do(h.edit(h.do(printExample), "mknetd child check ", shortCheck), allPassed))
+		return
+	}
+	h := privateHost(t)
 	h.startDaemon("mknetd")
-	h.do("modprobe vhost_vsock") // as in the README
-	example := h.do(`mknetd child check --help | sed -n '/check --kernel/,/[^\\]$/p'`)
+	example := h.edit(h.do(printExample), `"$(uname -r)"`, h.kernel+"/.. --agent hvsock:///run/vsock:1023")
+	example = strings.NewReplacer(h.changes...).Replace(example)
 	t.Log(h.do(h.edit(example, "mknetd child check ", shortCheck), allPassed))
 }

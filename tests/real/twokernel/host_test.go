@@ -22,7 +22,7 @@ var images = flag.String("images", "twokernel", "directory below bin with the fi
 func TestMain(m *testing.M) { netlab.Main(m) }
 
 // patience is for any event. A boot of QEMU inside QEMU takes minutes even on an idle machine.
-const patience = 15 * time.Minute
+const patience = 40 * time.Minute
 
 const (
 	internetAddr = "203.0.113.7"
