@@ -42,7 +42,8 @@ func TestHelpFitsOnOneScreen(t *testing.T) {
 
 func TestPagesListEachPartOfTheGate(t *testing.T) {
 	gate := partsOfGate(t)
-	wantSame(t, "the table of CONTRIBUTING.md", wordsIn(t, "CONTRIBUTING.md", "(?m)^\\|[^|]*\\| `make ([a-z0-9-]+)` \\|"), gate)
+	table := wordsIn(t, "CONTRIBUTING.md", "(?m)^\\|[^|]*\\| `make ([a-z0-9-]+)` \\|")
+	wantSame(t, "the table of CONTRIBUTING.md", table, gate)
 	for _, target := range wordsIn(t, "docs/tested.md", "`make ([a-z0-9-]+)`") {
 		if !slices.Contains(gate, target) && target != "release" && target != "bench" {
 			t.Errorf("docs/tested.md names make %s, which the gate does not run", target)

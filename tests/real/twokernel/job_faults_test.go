@@ -128,7 +128,7 @@ git config -f .git/config --get-regexp 'user|fsmonitor'; grep -o core.fsmonitor 
 			`echo SECRET > ../.env; chmod 644 ../.env
 GH_TOKEN=SECRET job -- sh -c 'printenv GH_TOKEN || cat ../.env 2> /dev/null' 2>&1 |
 	without_note | head -n 2 | grep -o -e GH_TOKEN -e '/[.]env'
-mv ../.env .; job -- true 2> err; echo $?; grep -c -e '--show-secrets=.env --' err`,
+mv ../.env .; job -- true 2> err; echo $?; grep -c "'--show-secrets=.env' -- true" err`,
 			"GH_TOKEN\n/.env\n125\n1",
 		},
 		{
