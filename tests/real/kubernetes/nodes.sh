@@ -87,4 +87,4 @@ soon "a full range fails the start of a pod" "in use|no free|exhausted" k -n nod
 soon "the other pods have their network" "^from $a$" call nodes/a 10.244.91.2
 check "the node stays Ready" "timed out" k wait --for condition=Ready=false --timeout 12s node/node2
 soon "so does mknetd" '^true true$' daemons
-check "doctor's advice fits a pod" "log: kubectl" doctor node2
+check "doctor's advice fits a pod" ": kubectl -n kube-system exec" doctor node2
