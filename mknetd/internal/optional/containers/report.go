@@ -11,6 +11,7 @@ import (
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/optional/containers/calls"
 	"mknet/mknetd/internal/optional/containers/docker"
+	"mknet/mknetd/internal/optional/containers/members"
 	"mknet/mknetd/internal/optional/containers/networkfile"
 	"mknet/mknetd/internal/optional/containers/podman"
 	"mknet/mknetd/internal/optional/containers/store"
@@ -34,7 +35,8 @@ func ReadReport(ctx context.Context, cfg config.Config) Report {
 	addPodmanFlags(ctx, all)
 	r.Drifts = drifts(ctx, files, all)
 	for _, m := range all {
-		if mode := wanted.ModeOf(m.Net.Options); lists.AllowsAll(mode) {
+		network, _ := files.WithList(members.NetworkOf(m))
+		if mode := wanted.ModeOf(network.Options); lists.AllowsAll(mode) {
 			r.Unenforced[cmp.Or(m.NetworkName, m.Network)] = mode
 		}
 		ofContainer := slices.DeleteFunc(slices.Clone(all), func(other *wanted.Member) bool { return other.Netns != m.Netns })
