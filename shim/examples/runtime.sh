@@ -55,7 +55,8 @@ cni() {
 # The launcher's parent holds this lock. A PID alone could belong to another process by now.
 child_runs() { [[ -e $dir/running ]] && ! flock --nonblock "$dir/running" true; }
 
-shim_runs() { [[ -n $(jobs -pr) ]]; }
+# This does not ask jobs, because bash 5.2 can lose a SIGINT during a command substitution.
+shim_runs() { kill -0 $! 2>/dev/null; }
 
 stop_shim() {
 	for shim in $(jobs -pr); do
