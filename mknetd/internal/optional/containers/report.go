@@ -34,9 +34,12 @@ func ReadReport(ctx context.Context, cfg config.Config) Report {
 	r := Report{Unenforced: map[string]string{}, Lost: map[string]string{}, Unmet: map[string][]wanted.Unmet{}}
 	addPodmanFlags(ctx, all)
 	r.Drifts = drifts(ctx, files, all)
-	for _, m := range all {
+	for _, m := range all { // a member's file may lack the operator's later changes
 		network, _ := files.WithList(members.NetworkOf(m))
-		if mode := wanted.ModeOf(network.Options); lists.AllowsAll(mode) {
+		m.Net.Options = network.Options
+	}
+	for _, m := range all {
+		if mode := wanted.ModeOf(m.Net.Options); lists.AllowsAll(mode) {
 			r.Unenforced[cmp.Or(m.NetworkName, m.Network)] = mode
 		}
 		ofContainer := slices.DeleteFunc(slices.Clone(all), func(other *wanted.Member) bool { return other.Netns != m.Netns })
