@@ -178,6 +178,10 @@ func (f *flow) staysOrdinary() {
 
 // busy keeps the leases of both directions alive while change runs, with dots.
 func (f *flow) busy(change func()) {
+	// If the change drops the dots, they fill a default buffer within a second, and the writer would never end.
+	const bufferBytes = 16 << 20
+	setOption(f.t, f.inner, unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, bufferBytes)
+	setOption(f.t, f.outer, unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, bufferBytes)
 	var done atomic.Bool
 	var writer sync.WaitGroup
 	writer.Go(func() {
