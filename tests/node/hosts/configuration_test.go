@@ -80,6 +80,8 @@ func keyChanges(t *testing.T, dir string) []keyChange {
 		{node.Keys{"podPath": "direct", "tcx": "always", "fastPath": true}, nil},
 		{node.Keys{"nodeProbes": "allow", "neighbourShare": "all"}, nil},
 		{node.Keys{"connectionLimit": 20000}, nil},
+		{node.Keys{"ebpf": "optional", "probePeers": []string{netlab.At(netlab.InternetAddr, 443)}}, nil},
+		{node.Keys{"proxy": []string{netlab.At(netlab.InternetAddr, 3128)}}, nil},
 		{node.Keys{"quarantine": "0s", "shimGrace": "1s", "auditInterval": "0s"}, nil},
 		{node.Keys{"metricsAddress": "127.0.0.1:9464", "log.format": "json"}, nil},
 		{node.Keys{"names.servers": []string{netlab.InternetAddr}, "names.keep": "1s", "names.rate": 0}, nil},
@@ -140,7 +142,9 @@ func TestEveryKeyChangesUnderRunningEndpoints(t *testing.T) {
 		} else {
 			n.Socket = config["socket"].(string)
 			n.Start(t)
-			if c.set["pools"] != nil || c.set["childPool"] != nil {
+			if pools, _ := c.set["pools"].([]node.Keys); len(pools) > 0 && pools[0]["name"] == "renamed" {
+				wantRoomInRenamedPool(t, n, flows)
+			} else if c.set["pools"] != nil || c.set["childPool"] != nil {
 				wantRoomForMore(t, n)
 			}
 			for _, w := range running {
@@ -192,6 +196,23 @@ func wantRoomForMore(t *testing.T, n *node.Node) {
 		w.Stop()
 		netlab.Must(t, w.CNI(t, n, "DEL"))
 	}
+}
+
+// wantRoomInRenamedPool expects that no endpoint starts until the Attachment has the pool's new name.
+func wantRoomInRenamedPool(t *testing.T, n *node.Node, flows *netlab.Flows) {
+	call := node.Call{Verb: "ADD", ContainerID: "early", Netns: netlab.New(t).Path(), IfName: "eth0"}
+	_, err := n.CNI(t, call)
+	node.WantCode(t, err, 11, `pool "pods" is not configured`)
+	flows.Wait()
+
+	// The next start begins with these documents, and has no pool of that name. The subnet keeps the old pod closed.
+	renamed := strings.Replace(closingDocuments, "pools: [pods,", "subnets: [10.91.0.0/24], pools: [renamed,", 1)
+	file := n.Dir + "/policy.d/applied.yaml"
+	original, err := os.ReadFile(file)
+	netlab.Must(t, err)
+	netlab.Run(t, n.Daemon, "policy", "apply", "-f", netlab.WriteFile(t, renamed), "--config", n.Config)
+	wantRoomForMore(t, n)
+	netlab.Must(t, os.WriteFile(file, original, 0o600)) // for the next row
 }
 
 // A lease can outlive its pool.
