@@ -58,8 +58,8 @@ func (r *messageReader) read(fd int, b []byte) (int, error) {
 // newFairReader returns a reader of several messages at once, or a plain one if messageBytes is 0.
 func newFairReader(messageBytes int) rawio.Transfer {
 	if messageBytes == 0 {
-		return rawio.Fair(rawio.Read)
+		return rawio.Fair(rawio.Read, unix.Read)
 	}
 	messages := &messageReader{messageBytes: messageBytes}
-	return rawio.Fair(messages.read)
+	return rawio.Fair(messages.read, unix.Read)
 }

@@ -8,6 +8,9 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
+	"os/exec"
+	"runtime"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -113,4 +116,34 @@ func TestLimitedWriteReportsAFullTransport(t *testing.T) {
 	netlab.Must(t, err)
 	n, err = write(fd, make([]byte, 1))
 	equal(t, "no room", []any{n, err}, []any{0, unix.EAGAIN})
+}
+
+// Go's monitor thread falls asleep in an idle program, and a packet does not wake it.
+func TestLongRunOfWritesLetsOthersRun(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	sink, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0)
+	netlab.Must(t, err)
+	defer sink.Close()
+	fd := int(sink.Fd())
+	ends := socketpair(t, unix.SOCK_STREAM)
+	conn, err := net.FileConn(ends[0])
+	netlab.Must(t, err)
+	defer conn.Close()
+	s := newSocket(conn, transport.Limits{}, 0)
+	peer := exec.Command("sh", "-c", "sleep 0.2; echo")
+	peer.Stdout = ends[1]
+	netlab.Must(t, peer.Start())
+	batch := make([]byte, 64<<10)
+	_, err = s.read(batch)
+	netlab.Must(t, err)
+
+	var hasRun atomic.Bool
+	go hasRun.Store(true)
+	write := writerOf(0)
+	for end := time.Now().Add(5 * time.Second); !hasRun.Load() && time.Now().Before(end); {
+		_, err = write(fd, batch)
+		netlab.Must(t, err)
+	}
+	equal(t, "another goroutine has run", hasRun.Load(), true)
+	netlab.Must(t, peer.Wait())
 }

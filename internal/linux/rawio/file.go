@@ -19,7 +19,7 @@ type File struct {
 // an inherited standard stream, because another process can make it blocking later.
 func Wrap(rw io.ReadWriter) *File {
 	f := &File{plain: rw, raw: nonBlocking(rw)}
-	f.in.Init(Fair(Read))
+	f.in.Init(Fair(Read, unix.Read))
 	f.out.Init(Write)
 	return f
 }

@@ -31,26 +31,25 @@ func transfer(call uintptr, fd int, b []byte) (int, error) {
 
 const (
 	longRunBytes  = 2 << 20 // a few milliseconds of work
-	readCostBytes = 4 << 10 // a call takes about as long as this many bytes
+	callCostBytes = 4 << 10 // a call takes about as long as this many bytes
 )
 
-// Fair returns a Transfer that reads with raw, and with an ordinary call after a long run without a wait.
-// The monitor thread also preempts goroutines. With one CPU, a reader that never waits would stop all others while
-// that thread sleeps.
-func Fair(raw Transfer) Transfer {
+// Fair returns a Transfer that calls raw, and ordinary after a long run without a wait. The monitor thread also
+// preempts goroutines. With one CPU, a goroutine that never waits would stop all others while that thread sleeps.
+func Fair(raw, ordinary Transfer) Transfer {
 	runBytes := 0
 	return func(fd int, b []byte) (int, error) {
-		read := raw
+		call := raw
 		if runBytes >= longRunBytes {
-			read = unix.Read
+			call = ordinary
 			runBytes = 0
 		}
-		n, err := read(fd, b)
+		n, err := call(fd, b)
 		if err != nil {
 			runBytes = 0
 			return 0, err
 		}
-		runBytes += n + readCostBytes
+		runBytes += n + callCostBytes
 		return n, nil
 	}
 }
