@@ -55,6 +55,10 @@ func changesOf(was, now settings) (all []change) {
 	}
 	if !reflect.DeepEqual(was.Pods, now.Pods) {
 		all = append(all, change{"pools", "have addresses of a pool that gives them another gateway", "Keep the gateway, choose another prefix", now.fitsPodPools})
+		all = append(all, change{
+			"pools", "would lose their NetworkACL",
+			"Set the pools back, and add the endpoints' subnet to its Attachment", keepsACL(was, now),
+		})
 	}
 	if was.PolicyDir != now.PolicyDir {
 		all = append(all, change{
@@ -107,6 +111,16 @@ func (s settings) fitsPodPools(ep endpoint.Endpoint) bool {
 		}
 		return clashes(p.Prefix, p.Gateway, ep.IP(endpoint.IPv4)) || clashes(p.Prefix6, p.Gateway6(), ep.IPv6)
 	})
+}
+
+func keepsACL(was, now settings) func(endpoint.Endpoint) bool {
+	state, err := privdir.Open(was.StateDir+"/policies", false)
+	if err != nil { // there are no documents to lose
+		return func(endpoint.Endpoint) bool { return true }
+	}
+	defer state.Close()
+	before := policydir.Pools(was.Pods, was.Children.Child)
+	return policydir.KeepsACL(state, before, policydir.Pools(now.Pods, now.Children.Child))
 }
 
 func keepsPolicies(was, now settings) func(endpoint.Endpoint) bool {

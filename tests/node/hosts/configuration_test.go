@@ -205,7 +205,7 @@ func wantRoomInRenamedPool(t *testing.T, n *node.Node, flows *netlab.Flows) {
 	node.WantCode(t, err, 11, `pool "pods" is not configured`)
 	flows.Wait()
 
-	// The next start begins with these documents, and has no pool of that name. The subnet keeps the old pod closed.
+	// Without the subnet, mknetd would refuse the next row: see TestSecondRenameOfAPoolOpensNoPod.
 	renamed := strings.Replace(closingDocuments, "pools: [pods,", "subnets: [10.91.0.0/24], pools: [renamed,", 1)
 	file := n.Dir + "/policy.d/applied.yaml"
 	original, err := os.ReadFile(file)
@@ -213,6 +213,35 @@ func wantRoomInRenamedPool(t *testing.T, n *node.Node, flows *netlab.Flows) {
 	netlab.Run(t, n.Daemon, "policy", "apply", "-f", netlab.WriteFile(t, renamed), "--config", n.Config)
 	wantRoomForMore(t, n)
 	netlab.Must(t, os.WriteFile(file, original, 0o600)) // for the next row
+}
+
+// After one rename, only the prefix ties a running pod to the pool that its Attachment names.
+func TestSecondRenameOfAPoolOpensNoPod(t *testing.T) {
+	n := node.New(t, node.PodPool)
+	rename := func(from, to string) {
+		n.Stop(t)
+		netlab.Run(t, "sed", "-i", "s/name: "+from+"/name: "+to+"/", n.Config)
+	}
+	attach := func(target string) { n.ApplyPolicy(t, strings.Replace(closingDocuments, "pools: [pods,", target, 1)) }
+	attach("pools: [pods,")
+	pod := n.BootWorkload(t, "veth", "pod", nil)
+	rename("pods", "second")
+	n.Start(t)
+	attach("pools: [second,")
+	rename("second", "third")
+	wantRefusal(t, n, []*node.Workload{pod}, []string{"pod"})
+	netlab.Contains(t, n.Command("config", "check"), "would lose their NetworkACL")
+
+	netlab.Run(t, "sed", "-i", "s/name: third/name: second/", n.Config)
+	n.Start(t)
+	attach("subnets: [10.91.0.0/24], pools: [second,")
+	flows := netlab.NewFlows(t)
+	flows.Allow("allowed", pod.Namespace, n.Internet, netlab.At(netlab.InternetAddr, 8000))
+	flows.Forbid("against the ACL", pod.Namespace, n.Internet, netlab.At(netlab.InternetAddr, 8100))
+	rename("second", "third")
+	n.Start(t)
+	flows.Wait()
+	flows.Stop()
 }
 
 // A lease can outlive its pool.
