@@ -41,7 +41,8 @@ func (h *Host) UplinkIn(f endpoint.Family, name string) (Uplink, error) {
 		ways = []netlink.Link{l}
 	} else {
 		var err error
-		if ways, src, err = h.outward(family); err != nil {
+		ways, src, err = h.outward(family, unix.RT_TABLE_MAIN)
+		if err != nil {
 			return Uplink{}, fmt.Errorf("egress: %w", err)
 		}
 		if len(ways) == 0 {
@@ -82,15 +83,17 @@ func (h *Host) UplinkIn(f endpoint.Family, name string) (Uplink, error) {
 // outward returns the links that lead to other machines, and the source address of the
 // best route, if it has one. First come the links of default routes and of routes by a
 // gateway, the widest route first. Then come network cards and tunnels without such a
-// route.
-func (h *Host) outward(family int) (ways []netlink.Link, src netip.Addr, err error) {
+// route. If the host has none of these, the default routes of other tables count.
+func (h *Host) outward(family, table int) (ways []netlink.Link, src netip.Addr, err error) {
 	links, err := h.foreignLinks()
 	if err != nil {
 		return nil, src, err
 	}
 	bits := func(r netlink.Route) int { return ipnet.Prefix(r.Dst).Bits() }
-	routes, err := nsHandle{route: h.route}.routesOf(family, unix.RT_TABLE_MAIN, func(r netlink.Route) bool {
-		return r.Type == unix.RTN_UNICAST && r.Protocol != Protocol && r.Protocol != ClusterProtocol && (bits(r) <= 0 || r.Gw != nil || len(r.MultiPath) > 0)
+	routes, err := nsHandle{route: h.route}.routesOf(family, table, func(r netlink.Route) bool {
+		byGateway := table == unix.RT_TABLE_MAIN && (r.Gw != nil || len(r.MultiPath) > 0)
+		isOurs := r.Protocol == Protocol || r.Protocol == ClusterProtocol
+		return r.Type == unix.RTN_UNICAST && !isOurs && (bits(r) <= 0 || byGateway)
 	})
 	if err != nil {
 		return nil, src, err
@@ -126,6 +129,9 @@ func (h *Host) outward(family int) (ways []netlink.Link, src netip.Addr, err err
 	slices.Sort(indexes)
 	for _, index := range indexes {
 		add(index)
+	}
+	if len(ways) == 0 && table == unix.RT_TABLE_MAIN {
+		return h.outward(family, unix.RT_TABLE_UNSPEC)
 	}
 	return ways, src, nil
 }
