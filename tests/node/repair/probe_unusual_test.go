@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"strings"
 	"testing"
 
 	"mknet/tests/lab/netlab"
@@ -32,4 +33,17 @@ func TestDefaultRouteInAnotherTableRaisesNoAlarm(t *testing.T) {
 			n.DoctorSilent(t)
 		})
 	}
+}
+
+func TestSNATToARoutedAddressRaisesNoAlarm(t *testing.T) {
+	n := node.New(t, quickAudit, node.PodPool)
+	n.Internet.Run(t, "ip", "route", "add", "192.0.2.99", "via", netlab.HostAddr)
+	withTable(t, "chain out { type nat hook postrouting priority 90; oifname up0 snat ip to 192.0.2.99; }")
+	n.DoctorSilent(t)
+	w := n.BootWorkload(t, "veth", "pod", nil)
+	if _, server := n.Connect(t, w); !strings.HasPrefix(server.RemoteAddr().String(), "192.0.2.99:") {
+		t.Fatalf("the server sees %s", server.RemoteAddr())
+	}
+	node.KeepTrying(t, w.Namespace, "192.0.2.8:443") // it never answers
+	wantNoAlarm(t, n)
 }
