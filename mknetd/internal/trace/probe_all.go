@@ -28,7 +28,7 @@ func (t *Tracer) ProbeAll(ctx context.Context) (api.ProbeReply, error) {
 		if !Probeable(ep) || explained == mostExplained {
 			continue
 		}
-		losses, err := t.lossesOf(ctx, ep)
+		losses, err := t.lossesOf(ctx, ep, reply.Losses)
 		if len(losses) == 0 && err == nil {
 			continue
 		}
@@ -40,7 +40,8 @@ func (t *Tracer) ProbeAll(ctx context.Context) (api.ProbeReply, error) {
 			return reply, fmt.Errorf("probe endpoint %s: %w", ep.Generation.Short(), err)
 		}
 		reply.Losses = append(reply.Losses, losses...)
-		if slices.ContainsFunc(losses, func(l api.Loss) bool { return !l.Denied }) {
+		// A firewall may close all ports to the probe's client. That must not hide the outages of other endpoints.
+		if slices.ContainsFunc(losses, func(l api.Loss) bool { return !l.Denied && l.Step != api.StepPort }) {
 			explained++
 		}
 		s, err := t.standInFor(ep)
@@ -58,10 +59,13 @@ func (t *Tracer) ProbeAll(ctx context.Context) (api.ProbeReply, error) {
 	return reply, nil
 }
 
-func (t *Tracer) lossesOf(ctx context.Context, ep endpoint.Endpoint) (losses []api.Loss, _ error) {
-	for _, find := range []func(context.Context, endpoint.Endpoint) (*Loss, error){
-		t.lostAttempt, t.deniedServers, t.lostPort,
-	} {
+func (t *Tracer) lossesOf(ctx context.Context, ep endpoint.Endpoint, earlier []api.Loss) (losses []api.Loss, _ error) {
+	finders := []func(context.Context, endpoint.Endpoint) (*Loss, error){t.lostAttempt, t.deniedServers}
+	lostPorts := slices.DeleteFunc(slices.Clone(earlier), func(l api.Loss) bool { return l.Step != api.StepPort })
+	if len(lostPorts) < mostExplained {
+		finders = append(finders, t.lostPort)
+	}
+	for _, find := range finders {
 		loss, err := find(ctx, ep)
 		if err != nil {
 			return nil, err

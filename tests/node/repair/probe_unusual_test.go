@@ -47,3 +47,49 @@ func TestSNATToARoutedAddressRaisesNoAlarm(t *testing.T) {
 	node.KeepTrying(t, w.Namespace, "192.0.2.8:443") // it never answers
 	wantNoAlarm(t, n)
 }
+
+func TestFirewallForPodsOnlyRaisesNoAlarm(t *testing.T) {
+	n := node.New(t, "auditInterval: 0s", node.PodPool)
+	withTable(t, "chain forward { type filter hook forward priority 0; policy drop; ct state established accept; }")
+	n.DoctorNames(t, "a new endpoint of", "nft inet own forward")
+
+	netlab.Run(t, "nft", "add rule inet own forward ip saddr 10.91.0.0/24 accept")
+	n.DoctorSilent(t)
+	n.Connect(t, n.BootWorkload(t, "veth", "pod", nil))
+	n.DoctorSilent(t)
+	netlab.Contains(t, strings.Join(n.Doctor(t, "probe"), "\n"), "a new endpoint of childPool")
+
+	n.BootWorkload(t, "multikernel", "child", nil)
+	n.DoctorNames(t, "a new endpoint of childPool", "nft inet own forward")
+}
+
+func TestFirewallForSomeClientsRaisesNoAlarm(t *testing.T) {
+	const rule = " FORWARD -i up0 ! -s " + netlab.InternetAddr + " -p tcp --syn -j DROP"
+	start := func(t *testing.T, config ...string) *node.Node {
+		n := node.New(t, append(config, "auditInterval: 0s")...)
+		netlab.ServeTCP(t, n.BootWorkload(t, "multikernel", "web", nil).Namespace, ":80")
+		netlab.Run(t, n.Daemon, "policy", "allow", "web", "--config", n.Config, "-p", "0.0.0.0:8081:80")
+		netlab.Shell(t, "iptables -w -I"+rule)
+		t.Cleanup(func() { netlab.Shell(t, "iptables -w -D"+rule) })
+		netlab.MustConnect(t, n.Internet, netlab.HostAddr+":8081")
+		return n
+	}
+	for _, flavour := range []string{"nft", "legacy"} {
+		t.Run(flavour, func(t *testing.T) {
+			if flavour == "legacy" {
+				netlab.UseLegacy(t)
+			}
+			n := start(t)
+			n.DoctorSilent(t)
+			netlab.Contains(t, strings.Join(n.Doctor(t, "probe"), "\n"), "step port", "probePeers")
+
+			const diversion = "iptables -w -t nat $0 PREROUTING -p tcp --dport 8081 -j REDIRECT --to-ports 9"
+			netlab.Shell(t, diversion, "-I")
+			defer netlab.Shell(t, diversion, "-D")
+			n.DoctorNames(t, "probe of web", "step port")
+		})
+	}
+	t.Run("a client of probePeers must pass", func(t *testing.T) {
+		start(t, "probePeers: [192.0.2.7:80]").DoctorNames(t, "step port", "192.0.2.7")
+	})
+}

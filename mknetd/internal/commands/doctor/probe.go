@@ -66,7 +66,37 @@ func (n *Input) probe(ctx context.Context) []Finding {
 	n.losses = slices.DeleteFunc(reply.Losses, func(l api.Loss) bool {
 		return (l.Denied && l.Step != api.StepDNS) || (!n.named && n.differs(l.Generation))
 	})
+	if !n.named {
+		closed := n.poolsClosedByChoice()
+		n.losses = slices.DeleteFunc(n.losses, func(l api.Loss) bool {
+			return slices.Contains(closed, l.Pool) || n.refusesMadeUpClient(l)
+		})
+	}
 	return nil
+}
+
+// poolsClosedByChoice returns the pools without an endpoint and without a way out, if another pool has a way out.
+func (n *Input) poolsClosedByChoice() (closed []string) {
+	anyOpen := false
+	for _, p := range n.pools {
+		isOpen := !slices.ContainsFunc(n.losses, func(l api.Loss) bool { return l.Pool == p.name && l.Step != api.StepDNS })
+		isUsed := slices.ContainsFunc(n.endpoints, func(ep endpoint.Endpoint) bool { return p.prefix.Contains(ep.Address) })
+		anyOpen = anyOpen || isOpen
+		if !isOpen && !isUsed {
+			closed = append(closed, p.name)
+		}
+	}
+	if !anyOpen {
+		return nil
+	}
+	return closed
+}
+
+// refusesMadeUpClient reports whether a firewall has dropped the probe of a port, and may admit the real clients.
+// A packet in INPUT has missed the port's DNAT.
+func (n *Input) refusesMadeUpClient(l api.Loss) bool {
+	isFiltered := (l.Rule != nil && l.Rule.Hook != "input") || strings.Contains(l.Why, "legacy iptables")
+	return l.Step == api.StepPort && isFiltered && len(n.Config.ProbePeers) == 0
 }
 
 // differs reports whether checkObjects names a fault of the endpoint, or of the shared objects.
