@@ -13,6 +13,7 @@ import (
 
 	"mknet/internal/linux/fib"
 	"mknet/internal/linux/ipnet"
+	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/endpoint"
 )
 
@@ -44,8 +45,11 @@ func (in *injector) readExit(index int, source, peer netip.Addr) (exit, error) {
 	}
 	in.exit = exit{index: index, source: source, readAt: time.Now(), name: link.Attrs().Name, foreign: !local}
 	copy(in.exit.mac[:], link.Attrs().HardwareAddr)
+	queue, _ := links.DeadQueue(in.route, link) // no answer, no verdict
 	if link.Attrs().RawFlags&unix.IFF_LOWER_UP == 0 {
 		in.exit.dead = "it has no carrier"
+	} else if queue != nil {
+		in.exit.dead = fmt.Sprintf("its qdisc %s has dropped all packets", queue.Type())
 	} else if router := in.silentRouter(link.Attrs(), peer); router != nil {
 		in.exit.dead = fmt.Sprintf("the router %s does not answer", router)
 	}

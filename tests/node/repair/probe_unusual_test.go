@@ -93,3 +93,31 @@ func TestFirewallForSomeClientsRaisesNoAlarm(t *testing.T) {
 		start(t, "probePeers: [192.0.2.7:80]").DoctorNames(t, "step port", "192.0.2.7")
 	})
 }
+
+// A rule between pods is usually intended, so doctor leaves it to trace.
+func TestTraceNamesARuleBetweenPods(t *testing.T) {
+	n := node.New(t, "auditInterval: 0s", node.PodPool)
+	n.BootWorkload(t, "veth", "web", nil)
+	netlab.ServeTCP(t, n.BootWorkload(t, "veth", "db", nil).Namespace, ":80")
+	withTable(t, `chain forward { type filter hook forward priority 0; iifname "lxc*" oifname "lxc*" drop; }`)
+	n.WantTrace(t, "web", "db:80", "no: ", "nft inet own forward")
+	n.DoctorSilent(t)
+}
+
+func TestProbeNamesADeadQueueOfTheUplink(t *testing.T) {
+	n := node.New(t, quickAudit, node.PodPool)
+	w := n.BootWorkload(t, "veth", "pod", nil)
+	server := farServer(t, n)
+	netlab.Shell(t, "tc qdisc add dev up0 root pfifo limit 100")
+	netlab.MustConnect(t, w.Namespace, server)
+	n.DoctorSilent(t)
+
+	netlab.Shell(t, "tc qdisc del dev up0 root; tc qdisc add dev up0 root pfifo limit 0")
+	node.KeepTrying(t, w.Namespace, server)
+	awaitOutage(t, n, w, "uplink")
+	n.DoctorNames(t, "step uplink", "its qdisc pfifo", "tc -s qdisc")
+	netlab.Shell(t, "tc qdisc del dev up0 root; tc qdisc add dev up0 root tbf rate 1mbit burst 10k limit 1")
+	n.DoctorNames(t, "step uplink", "its qdisc tbf")
+	netlab.Shell(t, "tc qdisc del dev up0 root")
+	awaitOutage(t, n, w, "")
+}

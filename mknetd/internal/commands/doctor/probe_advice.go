@@ -27,7 +27,7 @@ var stepAdvice = map[api.ProbeStep]string{
 	api.StepNamespace: "remove the foreign rule, route or queue, or have the child's runtime call DEL and ADD",
 	api.StepHost:      unlessWanted + "change the rule or route",
 	api.StepNAT:       "remove the rule that keeps the packet from conntrack or from mknet's NAT",
-	api.StepUplink: "check the uplink's cable, switch and router. If it is a port of a bridge or bond, " +
+	api.StepUplink: "check the uplink's cable, qdisc, switch and router. If it is a port of a bridge or bond, " +
 		"move its addresses and routes there",
 	api.StepReply: "change the rule, route or filter that drops replies from the uplink",
 	api.StepDNS:   unlessWanted + "open the way to the DNS server, or set resolver.nameservers",

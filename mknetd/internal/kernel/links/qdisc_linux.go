@@ -103,21 +103,30 @@ func (s nsHandle) describeQdisc(index int, parent uint32) ([]byte, error) {
 	return reply, nil
 }
 
-// deadQueue returns another program's qdisc on our link, if it has dropped packets and has never passed one. The probe
-// ends before that queue. A tbf does not count, because a bandwidth limit must stay.
+// deadQueue returns another program's dead qdisc on our link. The probe ends before that queue. A tbf does not
+// count, because a bandwidth limit must stay.
 func (o *Object) deadQueue(s nsHandle, l netlink.Link) (netlink.Qdisc, error) {
-	const dropsAt = 12 // in struct tc_stats, behind bytes and packets
-	const fewDrops = 5 // a lossy queue may drop the first packets by chance
 	if o.inPod() || o.onBorrowed() {
 		return nil, nil
 	}
-	reply, err := s.describeQdisc(l.Attrs().Index, netlink.HANDLE_ROOT)
+	dead, err := DeadQueue(s.route, l)
+	if dead == nil || dead.Type() == "tbf" {
+		return nil, err
+	}
+	return dead, nil
+}
+
+// DeadQueue returns the root qdisc of a link, if it has dropped packets and has never passed one.
+func DeadQueue(route *netns.Route, l netlink.Link) (netlink.Qdisc, error) {
+	const dropsAt = 12 // in struct tc_stats, behind bytes and packets
+	const fewDrops = 5 // a lossy queue may drop the first packets by chance
+	reply, err := nsHandle{route: route}.describeQdisc(l.Attrs().Index, netlink.HANDLE_ROOT)
 	if reply == nil {
 		return nil, unless(unix.EINVAL, err) // a link without a carrier may still have the qdisc noop
 	}
 	body := nlio.Behind(reply, nl.SizeofTcMsg)
 	kind, stats := body.Get(nl.TCA_KIND).Text(), body.Get(nl.TCA_STATS)
-	if kind == "tbf" || len(stats) < dropsAt+4 {
+	if len(stats) < dropsAt+4 {
 		return nil, nil
 	}
 	if binary.NativeEndian.Uint64(stats) > 0 || binary.NativeEndian.Uint32(stats[dropsAt:]) < fewDrops {
