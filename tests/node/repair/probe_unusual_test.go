@@ -6,6 +6,7 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/sites"
 )
 
 // farServer starts a server behind the router, and returns its address.
@@ -64,34 +65,33 @@ func TestFirewallForPodsOnlyRaisesNoAlarm(t *testing.T) {
 }
 
 func TestFirewallForSomeClientsRaisesNoAlarm(t *testing.T) {
-	const rule = " FORWARD -i up0 ! -s " + netlab.InternetAddr + " -p tcp --syn -j DROP"
-	start := func(t *testing.T, config ...string) *node.Node {
-		n := node.New(t, append(config, "auditInterval: 0s")...)
-		netlab.ServeTCP(t, n.BootWorkload(t, "multikernel", "web", nil).Namespace, ":80")
-		netlab.Run(t, n.Daemon, "policy", "allow", "web", "--config", n.Config, "-p", "0.0.0.0:8081:80")
-		netlab.Shell(t, "iptables -w -I"+rule)
-		t.Cleanup(func() { netlab.Shell(t, "iptables -w -D"+rule) })
-		netlab.MustConnect(t, n.Internet, netlab.HostAddr+":8081")
-		return n
-	}
 	for _, flavour := range []string{"nft", "legacy"} {
 		t.Run(flavour, func(t *testing.T) {
 			if flavour == "legacy" {
 				netlab.UseLegacy(t)
 			}
-			n := start(t)
-			n.DoctorSilent(t)
-			netlab.Contains(t, strings.Join(n.Doctor(t, "probe"), "\n"), "step port", "probePeers")
+			n := node.New(t, "auditInterval: 0s")
+			listener := sites.Listen(t, n.BootWorkload(t, "multikernel", "web", nil).Namespace, 80)
+			netlab.Run(t, n.Daemon, "policy", "allow", "web", "--config", n.Config, "-p", "0.0.0.0:8081:80")
+			admitOnly := func(client string) {
+				rule := " FORWARD -i up0 ! -s " + client + " -p tcp --syn -j DROP"
+				netlab.Shell(t, "iptables -w -I"+rule)
+				t.Cleanup(func() { netlab.Shell(t, "iptables -w -D"+rule) })
+			}
+			admitOnly(netlab.InternetAddr)
+			n.DoctorNames(t, "probe of web", "step port", "probePeers") // no client has come yet
 
-			const diversion = "iptables -w -t nat $0 PREROUTING -p tcp --dport 8081 -j REDIRECT --to-ports 9"
-			netlab.Shell(t, diversion, "-I")
-			defer netlab.Shell(t, diversion, "-D")
-			n.DoctorNames(t, "probe of web", "step port")
+			client := sites.Dial(t, &node.Workload{Namespace: n.Internet}, netlab.HostAddr, 8081)
+			server, err := listener.Accept()
+			netlab.Must(t, err)
+			defer server.Close()
+			n.DoctorSilent(t)
+			sites.Carry(t, client, server, []byte("the probe has not harmed this connection"))
+
+			admitOnly("192.0.2.7") // the open connection must not hide that
+			n.DoctorNames(t, "probe of web", "step port", netlab.InternetAddr)
 		})
 	}
-	t.Run("a client of probePeers must pass", func(t *testing.T) {
-		start(t, "probePeers: [192.0.2.7:80]").DoctorNames(t, "step port", "192.0.2.7")
-	})
 }
 
 // A rule between pods is usually intended, so doctor leaves it to trace.

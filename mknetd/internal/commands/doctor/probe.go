@@ -68,9 +68,7 @@ func (n *Input) probe(ctx context.Context) []Finding {
 	})
 	if !n.named {
 		closed := n.poolsClosedByChoice()
-		n.losses = slices.DeleteFunc(n.losses, func(l api.Loss) bool {
-			return slices.Contains(closed, l.Pool) || n.refusesMadeUpClient(l)
-		})
+		n.losses = slices.DeleteFunc(n.losses, func(l api.Loss) bool { return slices.Contains(closed, l.Pool) })
 	}
 	return nil
 }
@@ -90,13 +88,6 @@ func (n *Input) poolsClosedByChoice() (closed []string) {
 		return nil
 	}
 	return closed
-}
-
-// refusesMadeUpClient reports whether a firewall has dropped the probe of a port, and may admit the real clients.
-// A packet in INPUT has missed the port's DNAT.
-func (n *Input) refusesMadeUpClient(l api.Loss) bool {
-	isFiltered := (l.Rule != nil && l.Rule.Hook != "input") || strings.Contains(l.Why, "legacy iptables")
-	return l.Step == api.StepPort && isFiltered && len(n.Config.ProbePeers) == 0
 }
 
 // differs reports whether checkObjects names a fault of the endpoint, or of the shared objects.
