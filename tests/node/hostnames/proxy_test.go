@@ -250,6 +250,30 @@ func TestTargetsBehindAProxy(t *testing.T) {
 	})
 }
 
+func TestFinalDotInATunnel(t *testing.T) {
+	l := newLab(t, proxyKey)
+	listener := sites.Listen(t, l.Internet, 443)
+	l.startProxy(t, "tinyproxy")
+	b := l.bootBehind(t, "veth", "box", "ok.test")
+	for name, passes := range map[string]bool{
+		"ok.test.": true, "bad.test.": false, "ok.test..": false, "ok.test!": false, "ok.test.bad.": false,
+		"book.test.": false,
+	} {
+		standIn := strings.Repeat("x", len(name)) // crypto/tls would drop the dot
+		hello := strings.Replace(string(sites.Hello(standIn)), standIn, name, 1)
+		c := b.toProxy(t, netlab.IPv4).tunnel(t, "ok.test.:443")
+		server, err := listener.Accept()
+		netlab.Must(t, err)
+		netlab.Must(t, server.SetDeadline(time.Now().Add(node.Patience)))
+		c.send(t, hello)
+		got, _ := io.ReadAll(io.LimitReader(server, int64(len(hello)))) // a refusal may reset it
+		if (string(got) == hello) != passes {
+			t.Errorf("%q: the server has got %d of %d bytes, want passes=%t", name, len(got), len(hello), passes)
+		}
+		_ = server.Close()
+	}
+}
+
 func TestSecondHelloInATunnelIsChecked(t *testing.T) {
 	l := newLab(t, proxyKey)
 	listener := sites.Listen(t, l.Internet, 443)

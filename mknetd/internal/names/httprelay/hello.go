@@ -65,7 +65,7 @@ func (c *connection) passHello() error {
 	}
 	name, fault := "", flowring.HelloNotTLS
 	if isWhole {
-		name, fault = serverName(records)
+		name, fault = siteOf(records, c.proxy.target.Load().Name)
 	}
 	if !c.allowsInTunnel(name, fault) {
 		return errOtherHello
@@ -111,16 +111,36 @@ type replay struct {
 func (r replay) Read(p []byte) (int, error) { return r.records.Read(p) }
 func (replay) Write([]byte) (int, error)    { return 0, io.ErrClosedPipe }
 
-func serverName(records []byte) (name string, fault flowring.Hello) {
-	fault = flowring.HelloNotTLS
+// siteOf returns the name in a hello. target is that of the CONNECT.
+func siteOf(records []byte, target string) (string, flowring.Hello) {
+	text, isHello := serverName(records)
+	name := nameIn(text)
+	switch {
+	case !isHello && hasFinalDot(records, target):
+		return target, 0
+	case !isHello:
+		return "", flowring.HelloNotTLS
+	case name == "" || strings.Contains(text, ":"):
+		return name, flowring.HelloNoName
+	}
+	return name, 0
+}
+
+// hasFinalDot reports whether a hello has this name with a final dot, which crypto/tls refuses. So that reads a copy
+// with another last byte. If the name could come from elsewhere in the copy, the changed byte might be a length.
+func hasFinalDot(records []byte, name string) bool {
+	standIn := []byte(name + "!")
+	text, _ := serverName(bytes.Replace(records, []byte(name+"."), standIn, 1))
+	isOneRecord := recordBytes(records) == int64(len(records))
+	return name != "" && text == string(standIn) && isOneRecord && !bytes.Contains(records, standIn)
+}
+
+func serverName(records []byte) (name string, isHello bool) {
 	config := &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		name = nameIn(hello.ServerName)
-		fault = 0
-		if name == "" || strings.Contains(hello.ServerName, ":") {
-			fault = flowring.HelloNoName
-		}
+		name = hello.ServerName
+		isHello = true
 		return nil, io.EOF
 	}}
 	_ = tls.Server(replay{records: bytes.NewReader(records)}, config).Handshake() // it ends with the error above
-	return name, fault
+	return name, isHello
 }
