@@ -44,7 +44,7 @@ func fields(t reflect.Type) schema {
 		out := schema{Type: "object", Properties: map[string]schema{}}
 		for i := range t.NumField() {
 			name, _, _ := strings.Cut(t.Field(i).Tag.Get("json"), ",")
-			if name != "deny" { // no document can have it
+			if name != "deny" && name != "-" { // no document can have these
 				out.Properties[name] = fields(t.Field(i).Type)
 			}
 		}

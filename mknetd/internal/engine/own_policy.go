@@ -8,6 +8,7 @@ import (
 	"mknet/internal/linux/netns"
 	"mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/mknetd/internal/policy/policydir"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -58,8 +59,8 @@ func (e *Engine) ChangeList(
 	if err != nil {
 		return change, edit.Failed(err)
 	}
-	if changed.Policy != ep.Policy || changed.Denied != ep.Denied {
-		logEvent(e.log, "policy-"+change.Results[0].Action, changed, by)
+	if action := change.Results[0].Action; action != policydir.Unchanged {
+		logEvent(e.log, "policy-"+action, changed, by)
 	}
 	warnings, err := e.keepEdits(changed, edit.OnlyCloses)
 	if !slices.ContainsFunc(change.Warnings, policy.SaysNotStored) {

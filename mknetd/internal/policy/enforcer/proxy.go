@@ -16,9 +16,12 @@ func (e *Enforcer) UseProxy(hasName bool) {
 }
 
 // proxyFlagsLocked returns the flags that a point needs for the proxy. A policy of mere addresses needs none.
-func (e *Enforcer) proxyFlagsLocked(p point) (uint32, error) {
+func (e *Enforcer) proxyFlagsLocked(p point, skips bool) (uint32, error) {
 	const groupNames = pointNames << policy.TierGroups
 	if !e.hasProxy || p.Flags&(pointNames|groupNames|pointReject|pointAudit|pointDenials|pointPodList) == 0 {
+		return 0, nil
+	}
+	if skips && p.Flags&pointNames == 0 { // no list overrides the names of a NetworkACL
 		return 0, nil
 	}
 	flags := pointProxy | pointTLS | pointHTTP

@@ -34,6 +34,15 @@ func IsEnforced(ep endpoint.Endpoint) bool {
 	return err != nil || l.ActiveMode() == api.ListEnforce // an unreadable policy allows nothing
 }
 
+// SkipsChecks reports whether an endpoint's list says /tcp for one of the company's proxies.
+func SkipsChecks(ep endpoint.Endpoint, proxies []string) bool {
+	if len(proxies) == 0 || !strings.Contains(string(ep.List), "/tcp") { // most lists need no parsing
+		return false
+	}
+	l, err := Of(ep)
+	return err == nil && l.Held().SkipsChecks(proxies)
+}
+
 // RelayAddress returns the Gateway of a Place.
 func RelayAddress(ep endpoint.Endpoint) netip.Addr {
 	if ep.Network != ChildNetwork {
