@@ -14,8 +14,8 @@ export GOFLAGS := $(call go_env,GOFLAGS) $(OWN_GOFLAGS)
 
 # These targets run their programs on this machine, so Go's settings for other projects must not apply.
 # The compiler trades memory for time. A plain GOGC would also change the programs under test.
-NATIVE := demo lint test integration race build-tests build-integration sweep crash fuzz faults upgrade runtimes callers \
-	clusters vm twokernel jobs kernels strict arm64
+NATIVE := demo lint test integration race build-tests build-integration build-gate sweep crash fuzz faults upgrade \
+	runtimes callers clusters vm twokernel jobs kernels strict arm64
 $(NATIVE): export GOFLAGS := $(OWN_GOFLAGS) "-toolexec=env GOGC=400 GOMEMLIMIT=1GiB"
 $(NATIVE): export GOOS := linux
 $(NATIVE): export GOARCH := $(call go_env,GOHOSTARCH)
@@ -190,6 +190,9 @@ build-tests: setup bpf-tools build-demo build-crash reference
 
 build-integration: build-tests bin/other/mknetd
 	@scripts/setup.sh tests/node/cli/packages.txt
+
+build-gate: build-integration engines
+	@tests/slow/upgrade/build.sh
 
 # A build with another layout of the policy maps, for the test that changes between builds.
 bin/other/mknetd: $(shell find internal mknetd spec shim/tun go.mod -type f) | bpf-tools

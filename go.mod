@@ -86,3 +86,5 @@ tool (
 	github.com/cilium/ebpf/cmd/bpf2go
 	github.com/containernetworking/cni/cnitool
 )
+
+ignore ./bin

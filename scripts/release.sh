@@ -4,9 +4,11 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/host.sh
-# A guest needs one core, and so the two lanes run side by side.
-on_host=(lint lint-ci test integration race sweep crash fuzz faults upgrade runtimes callers clusters)
-in_guests=(demo vm twokernel jobs kernels strict arm64 systemd package)
+# The lanes run side by side, because many tests mostly wait. Parts that write the same files in bin share a lane.
+guests=(kernels vm twokernel)
+packages=(package jobs systemd arm64 demo)
+node=(lint lint-ci sweep fuzz test race integration crash)
+engines=(strict faults upgrade runtimes clusters callers)
 
 export MKNET_REQUIRE=all # a missing tool fails a test, instead of skipping it
 # These would let a part pass without all its tests, or with other programs.
@@ -28,7 +30,7 @@ run_lane() { # PART...
 		is_on_commit || return 0
 		echo "== make $part"
 		start=$SECONDS
-		if make "$part" &>"$results/$part.log" </dev/null && is_on_commit; then
+		if { time make "$part"; } &>"$results/$part.log" </dev/null && is_on_commit; then
 			echo $((SECONDS - start)) >"$results/$part.passed"
 		else
 			echo "== $part has FAILED after $((SECONDS - start)) s: see $results/$part.log"
@@ -39,15 +41,17 @@ run_lane() { # PART...
 check_commit
 mkdir -p "$results"
 scripts/vulncheck.sh --if-online
-make build-integration # before two lanes would build the same
+make build-gate # before two lanes would build the same
 trap 'trap "" TERM; kill 0; exit 130' INT # a lane in the background ignores SIGINT
-run_lane "${in_guests[@]}" &
-run_lane "${on_host[@]}"
+run_lane "${guests[@]}" &
+run_lane "${packages[@]}" &
+run_lane "${engines[@]}" &
+run_lane "${node[@]}"
 wait
 check_commit
 
 failed=()
-for part in "${on_host[@]}" "${in_guests[@]}"; do
+for part in "${node[@]}" "${engines[@]}" "${guests[@]}" "${packages[@]}"; do
 	if [ -e "$results/$part.passed" ]; then
 		printf '%-12s passed in %d minutes\n' "$part" $((($(<"$results/$part.passed") + 30) / 60))
 	else

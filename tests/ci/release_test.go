@@ -22,7 +22,7 @@ trap 'cat bin/ran' EXIT
 `
 
 func partsOfGate(t *testing.T) []string {
-	return wordsIn(t, "scripts/release.sh", `(?m)^(?:on_host|in_guests)=\((.*)\)`)
+	return wordsIn(t, "scripts/release.sh", `(?m)^(?:guests|packages|node|engines)=\((.*)\)`)
 }
 
 func TestReleaseIsBuiltOnlyAfterTheWholeGateOnOneCommit(t *testing.T) {
@@ -35,17 +35,17 @@ func TestReleaseIsBuiltOnlyAfterTheWholeGateOnOneCommit(t *testing.T) {
 		{"all pass", "", gate + " dist", "the gate took 0 minutes", 0},
 		{"a variable would pick tests", "ONLY=some", gate + " dist", "package      passed in 0 minutes", 0},
 		{"a target fails", "AT=race DO=false", gate, "these failed: race", 1},
-		{"the last target fails", "AT=package DO=false", gate, "these failed: package", 1},
+		{"the last target fails", "AT=demo DO=false", gate, "these failed: demo", 1},
 		{"a second run", failedOnce, "race dist", "race         passed", 0},
 		{"a second run on another commit", failedOnce + "commit;", gate + " dist", "race         passed", 0},
-		{"an edit before the gate", "AT=build-integration DO='touch new.go'", "", "differ from the commit", 1},
+		{"an edit before the gate", "AT=build-gate DO='touch new.go'", "", "differ from the commit", 1},
 	} {
 		out, status := run(t, releaseRepository+c.before+" scripts/release.sh")
 		var targets []string
 		for _, found := range regexp.MustCompile(`(?m)^target (.*)`).FindAllStringSubmatch(out, -1) {
 			targets = append(targets, found[1])
 		}
-		want := strings.Fields("build-integration " + c.targets)
+		want := strings.Fields("build-gate " + c.targets)
 		wantSame(t, c.name, targets, want)
 		if status != c.status || !strings.Contains(out, c.says) {
 			t.Errorf("%s: status %d, want %d and %q\n%s", c.name, status, c.status, c.says, out)

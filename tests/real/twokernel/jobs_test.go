@@ -11,6 +11,7 @@ import (
 
 	"mknet/tests/lab/jobs"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 var (
@@ -113,18 +114,18 @@ func (h *host) play(t *testing.T, script, want string) {
 	h.do(`! cat /proc/[0-9]*/cmdline 2> /dev/null | tr '\0' ' ' | grep -E 'qem[u]|virtiof[s]|vhost-devic[e]|mk-shi[m]'`)
 }
 
-// playTable plays the table of jobs.
-func playTable(t *testing.T, h *host) {
+// playTable plays the table of jobs, or only its short rows.
+func playTable(t *testing.T, h *host, onlyShort bool) {
 	for _, job := range jobs.Table(100 << 20) {
-		if job.Short || !*fewJobs {
+		if job.Short || !onlyShort {
 			t.Run(job.Name, func(t *testing.T) { h.play(t, job.Script, job.Want) })
 		}
 	}
 }
 
-func TestJobsUnderRun(t *testing.T)       { playTable(t, withJob(t, "run")) }
-func TestJobsUnderRunChild(t *testing.T)  { playTable(t, withJob(t, "run --child")) }
-func TestJobsUnderChildExec(t *testing.T) { playTable(t, withJob(t, "child run --exec")) }
+func TestJobsUnderRun(t *testing.T)       { playTable(t, withJob(t, "run"), *fewJobs) }
+func TestJobsUnderRunChild(t *testing.T)  { playTable(t, withJob(t, "run --child"), *fewJobs) }
+func TestJobsUnderChildExec(t *testing.T) { playTable(t, withJob(t, "child run --exec"), *fewJobs) }
 
 // With KVM a child has several CPUs, so the agent, the job and the drivers run at the same time.
 func TestJobsOnTwoCPUs(t *testing.T) {
@@ -133,5 +134,5 @@ func TestJobsOnTwoCPUs(t *testing.T) {
 	h.write(project+"/bin/qemu-system-x86_64", "#!/bin/sh\nexec "+qemu+` "$@" -smp 2`) // the last -smp wins
 	h.do("PATH=" + project + "/bin:$PATH")
 	h.play(t, "job -- nproc", "2")
-	playTable(t, h)
+	playTable(t, h, !suite.IsLong())
 }

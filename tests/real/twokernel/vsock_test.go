@@ -12,7 +12,7 @@ import (
 const diallerRun = `exec mknetd child run web --boot-timeout 0 FLAGS -- \
 	qemu-system-x86_64 -accel tcg -m 256 -nodefaults -display none -serial stdio -no-reboot \
 	-device vhost-vsock-pci,guest-cid={cid} -kernel /dialler/vmlinuz -initrd /dialler/child.cpio \
-	-append 'console=ttyS0 quiet panic=-1 no_timer_check mitigations=off {cmdline}'`
+	-append 'console=ttyS0 quiet panic=-1 no_timer_check mitigations=off cryptomgr.notests {cmdline}'`
 
 const (
 	listenerName = "port 5000 (socat)"
