@@ -1,6 +1,7 @@
 package pump
 
 import (
+	"runtime"
 	"sync/atomic"
 	"time"
 
@@ -24,8 +25,12 @@ type load struct {
 // note counts bytes that the session has sent or received.
 func (l *load) note(bytes int) {
 	total := l.bytes.Add(int64(bytes))
-	if total >= busyBytes && !l.busy.Load() {
-		l.rose.Send()
+	if total < busyBytes || l.busy.Load() {
+		return
+	}
+	l.rose.Send()
+	if before := total - int64(bytes); before < busyBytes {
+		runtime.Gosched() // on one thread, watchLoad would wait for megabytes
 	}
 }
 
