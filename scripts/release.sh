@@ -30,7 +30,8 @@ run_lane() { # PART...
 		is_on_commit || return 0
 		echo "== make $part"
 		start=$SECONDS
-		if { time make "$part"; } &>"$results/$part.log" </dev/null && is_on_commit; then
+		# Tests send these signals, which a lane in the background would ignore.
+		if { time env --default-signal=INT,QUIT make "$part"; } &>"$results/$part.log" </dev/null && is_on_commit; then
 			echo $((SECONDS - start)) >"$results/$part.passed"
 		else
 			echo "== $part has FAILED after $((SECONDS - start)) s: see $results/$part.log"
