@@ -296,6 +296,10 @@ func TestOnlyAnEntryWithTCPSkipsTheChecks(t *testing.T) {
 	isChecked(t, b)
 	b.policy(t, "allow", byName+"/tcp")
 	skips(t, b)
+	denying := l.bootBehind(t, "veth", "denying", "ok.test "+byName+"/tcp")
+	skips(t, denying)
+	denying.policy(t, "deny", "bad.test")
+	isChecked(t, denying)
 	l.ApplyPolicy(t, strings.Replace(node.ClosePort82, "protocol: tcp, ports: [{port: 82}]", "domain: git.test", 1))
 	isChecked(t, b)
 }

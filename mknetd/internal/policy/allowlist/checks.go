@@ -69,9 +69,10 @@ func (s service) saysTCP(peer policy.Peer) bool {
 	return s.protocol == policy.TCP && !s.implied && isOnePort && len(checksFor(peer, s.ports)) == 0
 }
 
-// SkipsChecks reports whether an entry says HOST:PORT/tcp for one of these proxies.
+// SkipsChecks reports whether an entry says HOST:PORT/tcp for one of these proxies. A list with a deny entry keeps
+// the checks, because only they can enforce it.
 func (s Set) SkipsChecks(proxies []string) bool {
-	return slices.ContainsFunc(Grants(s.Rules...), func(g Grant) bool {
+	return len(s.Denials) == 0 && slices.ContainsFunc(Grants(s.Rules...), func(g Grant) bool {
 		return g.Peer.SaysTCP && slices.Contains(proxies, g.spell(true))
 	})
 }

@@ -25,6 +25,8 @@ func skips(l List) bool { return SkipsChecks(endpoint.Endpoint{List: l.Encode()}
 func TestOnlyTCPForTheProxySkipsItsChecks(t *testing.T) {
 	for entries, want := range map[string]bool{
 		"192.0.2.1:3128/tcp":                  true,
+		"192.0.2.1:3128/tcp !bad.test":        false,
+		"192.0.2.1:3128/tcp !192.0.2.1":       false,
 		"192.0.2.1:80,3128/tcp":               true,
 		"[2001:db8::1]:3128/tcp":              true,
 		"proxy.test:3128/tcp/private":         true,
