@@ -162,6 +162,10 @@ func TestJobBehindAProxy(t *testing.T) {
 	netlab.Contains(t, job(proxyName+":3128", "ok.test"), "site ok.test", "<nil>")
 	netlab.Contains(t, job(proxyName+":3128", "bad.test"), "exit status 123", "--allow bad.test:80")
 	netlab.Contains(t, job("other.test:8080", "ok.test"), `proxy: ["far.proxy.test:3128","other.test:8080"]`)
+	out := job(proxyName+":3129", "ok.test")
+	if strings.Contains(out, "--allow 203.") || !strings.Contains(out, "Do not allow") {
+		t.Errorf("the key has another port, and run must not advise the proxy's address: %s", out)
+	}
 }
 
 func TestEachKindBehindAProxy(t *testing.T) {
@@ -461,4 +465,9 @@ func TestDoctorNamesASilentProxy(t *testing.T) {
 	l.startProxy(t, "tinyproxy")
 	_, err = doctor()
 	netlab.Must(t, err)
+
+	netlab.Shell(t, "ip route add 203.0.113.0/24 via $0; ip route del default", netlab.InternetAddr)
+	if found := l.Doctor(t, "proxy", "ipv4"); len(found) > 0 {
+		t.Errorf("the proxy needs no default route, but doctor finds %q", found)
+	}
 }

@@ -1,6 +1,29 @@
 package advice
 
-import "testing"
+import (
+	"net/netip"
+	"testing"
+
+	"mknet/spec/api"
+)
+
+func TestFlowWithoutANameMayGoToTheProxy(t *testing.T) {
+	p := Proxies([]string{"https_proxy=http://proxy.test:3128"}, []string{"proxy.test:3129"})[0]
+	peer := netip.MustParseAddr("192.0.2.1")
+	for _, c := range []struct {
+		name string
+		flow api.Flow
+		want bool
+	}{
+		{"its port", api.Flow{Peer: peer, Protocol: "tcp", Port: 3128}, true},
+		{"another port", api.Flow{Peer: peer, Protocol: "tcp", Port: 22}, false},
+		{"another site", api.Flow{Peer: peer, Protocol: "tcp", Port: 3128, Name: "a.test"}, false},
+	} {
+		if got := p.Gets(c.flow); got != c.want {
+			t.Errorf("%s: got %t, want %t", c.name, got, c.want)
+		}
+	}
+}
 
 func TestProxies(t *testing.T) {
 	for pair, want := range map[string]string{
