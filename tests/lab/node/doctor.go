@@ -91,7 +91,9 @@ func (n *Node) DoctorSilent(t testing.TB) {
 	if len(found) > 0 && slices.ContainsFunc(n.List(t), func(ep endpoint.Endpoint) bool {
 		return ep.Mode.HasShim() && ep.Binding == nil && time.Since(ep.CreatedAt) > time.Minute
 	}) {
-		found = slices.DeleteFunc(found, func(line string) bool { return strings.Contains(line, "and no child uses it") })
+		found = slices.DeleteFunc(found, func(line string) bool {
+			return strings.Contains(line, "and no child uses it") || strings.Contains(line, "no child kernel uses its endpoint")
+		})
 	}
 	if len(found) > 0 {
 		t.Fatalf("doctor finds faults on a healthy node:\n%s", strings.Join(found, "\n"))
