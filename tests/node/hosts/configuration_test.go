@@ -129,6 +129,7 @@ func TestEveryKeyChangesUnderRunningEndpoints(t *testing.T) {
 	changes := keyChanges(t, n.Dir)
 	wantRowForEveryKey(t, changes)
 
+	var fastPath any
 	for _, c := range append(changes, keyChange{}) {
 		config := maps.Clone(base)
 		maps.Copy(config, c.set)
@@ -141,7 +142,12 @@ func TestEveryKeyChangesUnderRunningEndpoints(t *testing.T) {
 			wantRefusal(t, n, running, c.refused)
 		} else {
 			n.Socket = config["socket"].(string)
-			n.Start(t)
+			if config["fastPath"] == fastPath {
+				n.Start(t)
+			} else { // Linux stops a link while it adds or removes a clsact, see qdisc_graft in net/sched/sch_api.c
+				flows.Pause(func() { n.Start(t) })
+			}
+			fastPath = config["fastPath"]
 			if pools, _ := c.set["pools"].([]node.Keys); len(pools) > 0 && pools[0]["name"] == "renamed" {
 				wantRoomInRenamedPool(t, n, flows)
 			} else if c.set["pools"] != nil || c.set["childPool"] != nil {
