@@ -18,7 +18,7 @@ unset "${!MKNET_CRASH_@}" "${!UPGRADE_@}"
 commit=$(git rev-parse HEAD)
 results=bin/gate/$commit # PART.log, and PART.passed with its seconds
 
-is_on_commit() { [[ -z $(git status --porcelain) && $(git rev-parse HEAD) == "$commit" ]]; }
+is_on_commit() { [[ -z $(git --no-optional-locks status --porcelain) && $(git rev-parse HEAD) == "$commit" ]]; }
 check_commit() {
 	is_on_commit || fail "release: the files differ from the commit $commit" "commit your changes, and run make release again"
 }
