@@ -34,7 +34,7 @@ func TestKernel(t *testing.T) {
 	}
 }
 
-// minimal reports whether the kernel is the one without BTF, modules and IPv6.
+// minimal reports whether the kernel is the one without BTF, modules and the options for dual stack.
 func minimal() bool { return filepath.Base(*images) == "minimal" }
 
 // mainJob is the demo's story, with a pod, a guest and policies in the middle of it.

@@ -98,6 +98,12 @@ var (
 	}
 )
 
+// table6 is needed wherever the kernel has IPv6, because another network of a confined pod could use that.
+var table6 = feature{
+	"a table of nf_tables for IPv6, to confine pods", module("nf_tables", "NF_TABLES_IPV6"),
+	tryRuleIn(nftables.TableFamilyIPv6),
+}
+
 // programs is slow, so doctor does not try it if mknetd has them loaded.
 var programs = feature{"mknet's eBPF code", "boot a kernel with CONFIG_BPF_SYSCALL and CONFIG_BPF_JIT. Before Linux 6.8 it also needs CONFIG_DEBUG_INFO_BTF", func() error {
 	if _, err := datapath.MeasureVerifier(); !errors.Is(err, datapath.ErrNoCosts) {
@@ -143,6 +149,9 @@ func checkKernel(ctx context.Context, n *Input) (found []Finding) {
 			found = append(found, none...)
 		} else {
 			found = append(found, lacking(nftFeatures...)...)
+			if _, err := os.Stat("/proc/sys/net/ipv6"); err == nil && !dual {
+				found = append(found, lacking(table6)...)
+			}
 		}
 		found = append(found, lackingExtensions(ctx, n.inFlavour("iptables"), extensions)...)
 		if dual {

@@ -10,7 +10,7 @@ import (
 
 func TestAdviceAgreesWithKernelConfig(t *testing.T) {
 	advice := []string{tunFix, namespaceFix, iptablesFix}
-	for _, f := range slices.Concat(features, features6, nftFeatures, []feature{nfTables, programs}) {
+	for _, f := range slices.Concat(features, features6, nftFeatures, []feature{nfTables, table6, programs}) {
 		advice = append(advice, f.fix)
 	}
 	for _, e := range slices.Concat(extensions, extensions6) {
