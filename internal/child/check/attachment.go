@@ -14,6 +14,7 @@ import (
 	cni "github.com/containernetworking/cni/pkg/types/100"
 
 	"mknet/internal/child"
+	"mknet/internal/wakeup"
 	"mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -144,17 +145,26 @@ func (a *attachment) check(ctx context.Context) error {
 	return err
 }
 
+// awaitDeletion returns when the endpoint is gone. On a slow host, mk-cni succeeds while mknetd is still at work.
+func (a *attachment) awaitDeletion(ctx context.Context) error {
+	for {
+		records, err := a.records(ctx)
+		if err != nil || len(records) == 0 {
+			return err
+		}
+		if records[0].State != endpoint.Deleting || !wakeup.Sleep(ctx, 50*time.Millisecond) {
+			return fmt.Errorf("DEL has succeeded, but the endpoint %s is still %s", a.name, records[0].Status())
+		}
+	}
+}
+
 // delete calls DEL, and repeats it as a runtime that has lost the namespace.
 func (a *attachment) delete(ctx context.Context) error {
 	if _, err := a.call(ctx, "DEL", a.ns.String()); err != nil {
 		return err
 	}
-	records, err := a.records(ctx)
-	if err != nil {
+	if err := a.awaitDeletion(ctx); err != nil {
 		return err
-	}
-	if len(records) > 0 {
-		return fmt.Errorf("DEL has succeeded, but the endpoint %s is still %s", a.name, records[0].Status())
 	}
 	a.deleted = true
 	if _, err := a.call(ctx, "DEL", ""); err != nil {

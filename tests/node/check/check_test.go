@@ -54,6 +54,19 @@ func TestTwoChecksOnABusyHost(t *testing.T) {
 	}
 }
 
+// mk-cni queues a DEL that takes more than 1.5 s, and succeeds.
+func TestCheckWaitsForASlowDel(t *testing.T) {
+	n := node.Prepare(t)
+	r := newRun(t, n)
+	const script = `#!/bin/bash
+rules=$(cat)
+if [[ $rules == *"-X MK-"* ]] && tail -n 1 "${0%/*}/report" 2>/dev/null | grep -q "started  del"; then sleep 2; fi
+PATH=${PATH#*:} exec iptables-restore "$@" <<<"$rules"`
+	netlab.Must(t, os.WriteFile(r.dir+"/iptables-restore", []byte(script), 0o700))
+	n.Start(t, "PATH="+r.dir+":"+os.Getenv("PATH"))
+	r.start().passes()
+}
+
 // state returns the letter of /proc/PID/stat, or "" if the process is gone.
 func state(pid int) string {
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
