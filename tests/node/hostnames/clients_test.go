@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"os/exec"
 	"strings"
 	"sync"
 	"testing"
@@ -51,7 +52,13 @@ const mirrorScript = `cd $0; echo hello >hello; mkdir -p debian example.test/a/@
 		System.out.println(HttpClient.newHttpClient().send(builder.build(), HttpResponse.BodyHandlers.ofString()).body());
 		} }' >Get.java`
 
-const buildClients = "javac $0/Get.java; python3 -m venv $0/venv"
+// buildClients has no time limit of its own, because a busy machine exceeds that of netlab.Shell.
+func buildClients(t *testing.T, mirror string) {
+	build := exec.CommandContext(t.Context(), "sh", "-ec", "javac $0/Get.java; python3 -m venv $0/venv", mirror)
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("build the clients: %v\n%s", err, out)
+	}
+}
 
 // newMirror returns a lab whose web server has the files for all clients, and their folder.
 func newMirror(t *testing.T, config ...string) (*lab, string) {
@@ -86,7 +93,7 @@ func (b *box) fetches(t *testing.T, client, mirror, url string) {
 
 func TestRealClientsWorkOnPort80(t *testing.T) {
 	l, mirror := newMirror(t)
-	netlab.Shell(t, buildClients, mirror)
+	buildClients(t, mirror)
 	b := l.boot(t, "veth", "box", "ok.test:80")
 	for client := range clients {
 		b.fetches(t, client, mirror, "http://ok.test")

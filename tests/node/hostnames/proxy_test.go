@@ -122,7 +122,7 @@ func (c client) greeted(t *testing.T) client {
 
 func TestRealClientsBehindRealProxies(t *testing.T) {
 	l, mirror := newMirror(t, proxyKey)
-	netlab.Shell(t, buildClients, mirror)
+	buildClients(t, mirror)
 	t.Setenv("http_proxy", "http://user:secret@"+proxyName+":3128")
 	// Java and Node ignore the variable.
 	t.Setenv("JAVA_TOOL_OPTIONS", "-Dhttp.proxyHost="+proxyName+" -Dhttp.proxyPort=3128")
