@@ -21,6 +21,7 @@ import (
 type exit struct {
 	index  int
 	source netip.Addr
+	peer   netip.Addr // it decides on the router
 	readAt time.Time
 
 	name    string
@@ -32,7 +33,8 @@ type exit struct {
 // readExit reads a sound link at most once a second, because the audit probes several endpoints together.
 func (in *injector) readExit(index int, source, peer netip.Addr) (exit, error) {
 	isSound := in.exit.dead == "" && !in.exit.foreign
-	if isSound && in.exit.index == index && in.exit.source == source && time.Since(in.exit.readAt) < time.Second {
+	isSameWay := in.exit.index == index && in.exit.source == source && in.exit.peer == peer
+	if isSound && isSameWay && time.Since(in.exit.readAt) < time.Second {
 		return in.exit, nil
 	}
 	link, err := in.route.LinkByIndex(index)
@@ -43,7 +45,7 @@ func (in *injector) readExit(index int, source, peer netip.Addr) (exit, error) {
 	if err != nil {
 		return exit{}, err
 	}
-	in.exit = exit{index: index, source: source, readAt: time.Now(), name: link.Attrs().Name, foreign: !local}
+	in.exit = exit{index: index, source: source, peer: peer, readAt: time.Now(), name: link.Attrs().Name, foreign: !local}
 	copy(in.exit.mac[:], link.Attrs().HardwareAddr)
 	queue, _ := links.DeadQueue(in.route, link) // no answer, no verdict
 	if link.Attrs().RawFlags&unix.IFF_LOWER_UP == 0 {

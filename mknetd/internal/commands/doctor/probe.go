@@ -68,7 +68,9 @@ func (n *Input) probe(ctx context.Context) []Finding {
 	})
 	if !n.named {
 		closed := n.poolsClosedByChoice()
-		n.losses = slices.DeleteFunc(n.losses, func(l api.Loss) bool { return slices.Contains(closed, l.Pool) })
+		n.losses = slices.DeleteFunc(n.losses, func(l api.Loss) bool {
+			return l.Step != api.StepUplink && slices.Contains(closed, l.Pool)
+		})
 	}
 	return nil
 }
