@@ -11,6 +11,7 @@ node=(lint lint-ci sweep fuzz test race integration crash)
 engines=(strict faults upgrade runtimes clusters callers)
 
 export MKNET_REQUIRE=all # a missing tool fails a test, instead of skipping it
+export TEST_LIMIT=${TEST_LIMIT:-1h} # beside three other lanes, a test can take six times as long
 # These would let a part pass without all its tests, or with other programs.
 unset MAKEFLAGS TESTFLAGS ONLY SUITE ENCRYPT ENGINE FIRST KERNELS KUBERNETES MKNET_PROGRAMS MKNET_STORIES MKNET_SEED MKNET_HOARDERS
 unset "${!MKNET_CRASH_@}" "${!UPGRADE_@}"
