@@ -65,6 +65,7 @@ const defaultPool = `pools: [{name: pods, prefix: 10.66.0.0/16, prefix6: "fd00:6
 func TestAdviceForFirewalld(t *testing.T) {
 	n := node.Beside(t, defaultPool, node.ChildPool6)
 	n.AddUplink6(t)
+	t.Cleanup(func() { n.AwaitRepair(t) }) // the end of firewalld flushes all rules
 	firewalld{}.start(t, n)
 	n.Start(t)
 	n.StartNames(t)
