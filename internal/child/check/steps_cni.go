@@ -45,6 +45,8 @@ func (c *checker) addSecond(ctx context.Context) (err error) {
 // deleteAll stops the child, and deletes the endpoints one by one. No DEL may harm the next endpoint.
 func (c *checker) deleteAll(ctx context.Context) error {
 	errs := []error{c.child.stop()}
+	ctx, cancel := c.limit(ctx, 0)
+	defer cancel()
 	for _, a := range c.attachments {
 		if a.deleted {
 			continue

@@ -54,17 +54,29 @@ func TestTwoChecksOnABusyHost(t *testing.T) {
 	}
 }
 
+// runWithSlowDel prepares a check on a host that runs shell commands before it changes a rule in the step del.
 // mk-cni queues a DEL that takes more than 1.5 s, and succeeds.
-func TestCheckWaitsForASlowDel(t *testing.T) {
+func runWithSlowDel(t *testing.T, commands string) *run {
 	n := node.Prepare(t)
 	r := newRun(t, n)
-	const script = `#!/bin/bash
-rules=$(cat)
-if [[ $rules == *"-X MK-"* ]] && tail -n 1 "${0%/*}/report" 2>/dev/null | grep -q "started  del"; then sleep 2; fi
-PATH=${PATH#*:} exec iptables-restore "$@" <<<"$rules"`
+	script := `#!/bin/bash
+step=$(grep -s ^started "${0%/*}/report" | tail -n 1)
+if [[ $step == "started  del" ]]; then ` + commands + `; fi
+PATH=${PATH#*:} exec iptables-restore "$@"`
 	netlab.Must(t, os.WriteFile(r.dir+"/iptables-restore", []byte(script), 0o700))
 	n.Start(t, "PATH="+r.dir+":"+os.Getenv("PATH"))
+	return r
+}
+
+func TestCheckWaitsForASlowDel(t *testing.T) {
+	r := runWithSlowDel(t, `echo slow >"${0%/*}/del"; sleep 2`)
 	r.start().passes()
+	netlab.Contains(t, r.read("del"), "slow")
+}
+
+func TestCheckGivesUpOnADelThatNeverEnds(t *testing.T) {
+	r := runWithSlowDel(t, "sleep 2; exit 1").start("--step-timeout", "20s")
+	r.ends(1).want("del", "failed")
 }
 
 // state returns the letter of /proc/PID/stat, or "" if the process is gone.
