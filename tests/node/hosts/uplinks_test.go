@@ -118,6 +118,13 @@ func TestHostWithOneFamily(t *testing.T) {
 	n.DoctorNames(t, "no address for NAT")
 }
 
+func TestDoctorNamesAPodThatCannotReachAnIPv6Proxy(t *testing.T) {
+	n := node.NewDual(t, "proxy: ['["+netlab.InternetAddr6+"]:3128']")
+	n.AddCall(t, staticPod(t, "10.46.0.5/24"))
+	netlab.Shell(t, "ip -4 addr flush dev up0")
+	n.DoctorNames(t, "no IPv4 default route", "static", "prefix6")
+}
+
 func TestPublishedPortAtLinkLocalAddress(t *testing.T) {
 	n := node.NewDual(t)
 	ep := n.AddPod(t, "web", netlab.New(t))

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
+	"slices"
 	"time"
 
 	"mknet/mknetd/internal/names/resolver"
@@ -28,4 +30,10 @@ func checkProxy(ctx context.Context, n *Input) (found []Finding) {
 		}
 	}
 	return found
+}
+
+// proxyHasIPv4 reports whether an entry of the key proxy has an IPv4 address.
+func (n *Input) proxyHasIPv4(entry string) bool {
+	addresses, _ := resolver.LookUpProxy(entry, n.Config.NameServers()) // checkProxy reports the error
+	return slices.ContainsFunc(addresses, func(a netip.AddrPort) bool { return a.Addr().Is4() })
 }

@@ -33,7 +33,7 @@ func checkIPv4(_ context.Context, n *Input) []Finding {
 	case none != nil && none6 != nil:
 		n.cannotRun("the host has no uplink", uplinkAdvice)
 		return nil // checkHealth reports a host without any uplink
-	case len(n.Config.Proxy) > 0:
+	case slices.ContainsFunc(n.Config.Proxy, n.proxyHasIPv4):
 		return nil // checkProxy tests that way out
 	case len(single) > 0:
 		who = nameAffected(single, "")
