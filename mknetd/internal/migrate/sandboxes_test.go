@@ -92,5 +92,26 @@ func TestPoliciesOfEachReleaseHaveTheirDenials(t *testing.T) {
 	})
 }
 
+func TestTotalsAndLimitsOfEachRelease(t *testing.T) {
+	sample.EachWithUsage(t, func(t *testing.T, dir string) {
+		st, _, err := records.Open(dir+"/state", bootOfRecords(dir))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer st.Close()
+		if len(st.List()) != 2 {
+			t.Fatalf("got %d records, want the pod and the child", len(st.List()))
+		}
+		for _, ep := range st.List() {
+			if total := st.SavedUsage().Totals[ep.Generation]; total.SentBytes < 20_000 || total.ReceivedBytes < 30_000 {
+				t.Errorf("%s has the totals %+v, want at least 20 kB sent and 30 kB received", ep.PodName(), total)
+			}
+			if limit := ep.Bandwidth; limit.IngressRate != 80_000_000 || limit.EgressRate != 40_000_000 {
+				t.Errorf("%s has the limit %+v, want 80 and 40 Mbit/s", ep.PodName(), limit)
+			}
+		}
+	})
+}
+
 // bootOfRecords is like bootOf, for a sample without a queued DEL.
 func bootOfRecords(dir string) string { return must(records.Peek(dir + "/state"))[0].Namespace.BootID }
