@@ -7,11 +7,12 @@ cd "$(dirname "$0")/.."
 # The lanes run side by side, because many tests mostly wait. Parts that write the same files in bin share a lane.
 guests=(kernels vm twokernel)
 packages=(package jobs systemd arm64 demo)
-node=(lint lint-ci sweep fuzz test race integration crash)
-engines=(strict faults upgrade runtimes clusters callers)
+node=(lint lint-ci integration test race)
+faults=(strict sweep upgrade faults crash fuzz)
+engines=(callers runtimes clusters)
 
 export MKNET_REQUIRE=all # a missing tool fails a test, instead of skipping it
-export TEST_LIMIT=${TEST_LIMIT:-1h} # beside three other lanes, a test can take six times as long
+export TEST_LIMIT=${TEST_LIMIT:-1h} # beside the other lanes, a test can take six times as long
 # These would let a part pass without all its tests, or with other programs.
 unset MAKEFLAGS TESTFLAGS ONLY SUITE ENCRYPT ENGINE FIRST KERNELS KUBERNETES MKNET_PROGRAMS MKNET_STORIES MKNET_SEED MKNET_HOARDERS
 unset "${!MKNET_CRASH_@}" "${!UPGRADE_@}"
@@ -47,13 +48,14 @@ make build-gate # before two lanes would build the same
 trap 'trap "" TERM; kill 0; exit 130' INT # a lane in the background ignores SIGINT
 run_lane "${guests[@]}" &
 run_lane "${packages[@]}" &
-run_lane "${engines[@]}" &
-run_lane "${node[@]}"
+run_lane "${node[@]}" # it fills both cores, so more private hosts would only make its tests poll for longer
+run_lane "${faults[@]}" &
+run_lane "${engines[@]}"
 wait
 check_commit
 
 failed=()
-for part in "${node[@]}" "${engines[@]}" "${guests[@]}" "${packages[@]}"; do
+for part in "${node[@]}" "${faults[@]}" "${engines[@]}" "${guests[@]}" "${packages[@]}"; do
 	if [ -e "$results/$part.passed" ]; then
 		printf '%-12s passed in %d minutes\n' "$part" $((($(<"$results/$part.passed") + 30) / 60))
 	else

@@ -22,7 +22,7 @@ trap 'cat bin/ran' EXIT
 `
 
 func partsOfGate(t *testing.T) []string {
-	return wordsIn(t, "scripts/release.sh", `(?m)^(?:guests|packages|node|engines)=\((.*)\)`)
+	return wordsIn(t, "scripts/release.sh", `(?m)^(?:guests|packages|node|faults|engines)=\((.*)\)`)
 }
 
 func TestReleaseIsBuiltOnlyAfterTheWholeGateOnOneCommit(t *testing.T) {
