@@ -17,7 +17,7 @@ install_mknet() { # DIRECTORY PORTMAP
 
 # name_images gives the local image the names in the manual, because a private host has no registry.
 name_images() {
-	for name in fedora busybox node:24 nginx; do docker tag box $name; done
+	for name in fedora busybox node:26 nginx; do docker tag box $name; done
 	docker import --change 'CMD ["/bin/sleep", "600"]' /opt/image.tar postgres:17
 }
 
