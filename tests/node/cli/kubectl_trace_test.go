@@ -23,10 +23,16 @@ case $* in
 "get pod "*) echo shop/web ;;
 "get -n"*) echo running ;;
 "get pods"*) echo "$*" | sed 's/.*nodeName=\([a-z]*\).*/on-\1/' ;;
-*" on-a "*) echo packet >>"$sent"; echo "no answer came"; [ "$(wc -l <"$sent")" != 2 ] ;;
+*" on-a "*)
+	before=$(wc -l <"$sent")
+	[ "$before" -lt 3 ] || exit # a late call must write no file
+	echo packet >>"$sent"
+	echo "no answer came"
+	[ "$before" != 1 ] ;;
 *) timeout 20 sh -c 'until [ "$(wc -l <"$0")" -ge 3 ]; do sleep 0.1; done' "$sent" && echo "b has seen it" ;;
 esac`
 	netlab.Must(t, os.WriteFile(dir+"/kubectl", []byte(kubectl), 0o700))
+	netlab.Must(t, os.WriteFile(dir+"/sent", nil, 0o600))
 	cmd := exec.Command("../../../deploy/kubectl-mknet", "trace", "web", "db:80")
 	cmd.Env = []string{"PATH=" + dir + ":/usr/bin:/bin"}
 	out, err := cmd.CombinedOutput()
