@@ -48,7 +48,7 @@ make build-gate # before two lanes would build the same
 trap 'trap "" TERM; kill 0; exit 130' INT # a lane in the background ignores SIGINT
 run_lane "${guests[@]}" &
 run_lane "${packages[@]}" &
-run_lane "${node[@]}" # it fills both cores, so more private hosts would only make its tests poll for longer
+run_lane "${node[@]}" # it fills both cores, so the next two lanes wait for it
 run_lane "${faults[@]}" &
 run_lane "${engines[@]}"
 wait

@@ -54,8 +54,8 @@ func TestTwoChecksOnABusyHost(t *testing.T) {
 	}
 }
 
-// runWithSlowDel prepares a check on a host that runs shell commands before it changes a rule in the step del.
-// mk-cni queues a DEL that takes more than 1.5 s, and succeeds.
+// runWithSlowDel prepares a check. During its step del, each iptables-restore first runs the shell commands.
+// If that DEL takes more than 1.5 s, mk-cni queues it and succeeds.
 func runWithSlowDel(t *testing.T, commands string) *run {
 	n := node.Prepare(t)
 	r := newRun(t, n)

@@ -9,7 +9,7 @@ import (
 	"mknet/tests/lab/suite"
 )
 
-// The receiver's node may begin to watch late, so the plugin must keep sending whatever becomes of a packet.
+// The receiver's node may begin to watch late, so the plugin must keep sending after a trace that fails.
 func TestKubectlTraceSendsUntilTheOtherNodeHasWatched(t *testing.T) {
 	suite.Quick(t)
 	dir := t.TempDir()
