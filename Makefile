@@ -193,6 +193,8 @@ build-integration: build-tests bin/other/mknetd
 
 build-gate: build-integration engines
 	@tests/slow/upgrade/build.sh
+	@scripts/setup.sh tests/real/twokernel/build-packages.txt
+	@scripts/child-tools.sh minimal
 
 # A build with another layout of the policy maps, for the test that changes between builds.
 bin/other/mknetd: $(shell find internal mknetd spec shim/tun go.mod -type f) | bpf-tools

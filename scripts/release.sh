@@ -41,17 +41,29 @@ run_lane() { # PART...
 	done
 }
 
+# start_session runs a lane in the background, in a session of its own. Linux first shares the CPU between sessions (see
+# "autogroup" in sched(7)). In our session, a guest's one thread would starve among the many of the private hosts.
+start_session() { # NICE PART...
+	setsid bash -c "$(declare -p commit results; declare -f is_on_commit run_lane)"'
+		echo "$1" 2>/dev/null >/proc/self/autogroup
+		run_lane "${@:2}"' lane "$@" &
+	sessions+=("-$!")
+}
+sessions=()
+
 check_commit
 mkdir -p "$results"
 scripts/vulncheck.sh --if-online
 make build-gate # before two lanes would build the same
-trap 'trap "" TERM; kill 0; exit 130' INT # a lane in the background ignores SIGINT
-run_lane "${guests[@]}" &
-run_lane "${packages[@]}" &
+trap 'kill -- "${sessions[@]}" 2>/dev/null' EXIT # the terminal's signals do not reach them
+trap 'exit 130' INT
+start_session -2 "${guests[@]}" # the longest chain of steps
+start_session 0 "${packages[@]}"
 run_lane "${node[@]}" # it fills both cores, so the next two lanes wait for it
-run_lane "${faults[@]}" &
+start_session 0 "${faults[@]}"
 run_lane "${engines[@]}"
 wait
+trap - EXIT
 check_commit
 
 failed=()

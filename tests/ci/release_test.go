@@ -62,6 +62,32 @@ func TestReleaseRefusesChangedFiles(t *testing.T) {
 	}
 }
 
+func TestGuestsOfTheGateHaveTheirOwnSessions(t *testing.T) {
+	for _, part := range []string{"kernels", "package"} {
+		const isApart = `[ $(cut -d" " -f6 /proc/self/stat) != $session ]`
+		script := `export session=$(cut -d" " -f6 /proc/self/stat); AT=` + part + " DO='" + isApart + "' scripts/release.sh"
+		if out, status := run(t, releaseRepository+script); status != 0 {
+			t.Errorf("%s shares the CPU time of the gate's session:\n%s", part, out)
+		}
+	}
+}
+
+func TestSignalEndsEachLaneOfTheGate(t *testing.T) {
+	// The part holds a lock until it ends.
+	const script = `export DO='exec 9>bin/lock; flock 9; touch bin/started; exec sleep 300'
+setsid env --default-signal=INT scripts/release.sh &>/dev/null &
+until [ -e bin/started ]; do sleep 0.05; done
+kill -$signal -- -$!
+flock --timeout 60 bin/lock true`
+	for _, part := range []string{"kernels", "package", "lint", "strict"} {
+		for _, signal := range []string{"INT", "TERM", "HUP"} {
+			if out, status := run(t, releaseRepository+"export AT="+part+" signal="+signal+";"+script); status != 0 {
+				t.Errorf("%s still runs after SIG%s:\n%s", part, signal, out)
+			}
+		}
+	}
+}
+
 func TestVulncheckOfARelease(t *testing.T) {
 	suite.Needs(t, "curl")
 	// The stand-in for go reports a vulnerability, as govulncheck does.
