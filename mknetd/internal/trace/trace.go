@@ -11,10 +11,8 @@
 package trace
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net/netip"
 	"slices"
@@ -138,27 +136,10 @@ func (t *Tracer) Trace(ctx context.Context, req api.TraceRequest) (reply api.Tra
 	name := t.fullName(j.sender, domain)
 	reply, err = t.traceToName(ctx, j, name)
 	isAnswered := reply.Verdict == api.Passes && !strings.HasPrefix(reply.Because, onlyPasses)
-	if !isAnswered && j.Protocol == policy.TCP && j.watch == 0 && t.View.Datapath() != nil {
-		proxy, failed := t.View.Datapath().ProxyFor(j.From, name, j.Port)
-		if proxy.IsValid() {
-			return t.traceToProxy(ctx, j, name, proxy)
-		}
-		err = cmp.Or(err, failed)
+	if isAnswered || j.Protocol != policy.TCP || j.watch > 0 || t.View.Datapath() == nil {
+		return reply, err
 	}
-	return reply, err
-}
-
-// traceToProxy follows the way of a site that the sender may reach through the company's proxy.
-func (t *Tracer) traceToProxy(ctx context.Context, j job, name string, proxy netip.AddrPort) (api.TraceReply, error) {
-	allowed := api.TraceStation{
-		Outcome: api.Passes, Object: "proxy " + proxy.String(), Inspect: "mknetd flows " + j.sender.Generation.Short(),
-		Why: fmt.Sprintf("no direct way works, but the policy allows %s:%d to a client that uses the proxy", name, j.Port),
-	}
-	j.To = proxy.Addr()
-	j.Port = proxy.Port()
-	reply, err := t.runWhole(ctx, j, nil)
-	reply.Stations = slices.Insert(reply.Stations, 0, allowed)
-	return reply, err
+	return t.tryProxy(ctx, j, name, reply, err)
 }
 
 // traceToName resolves a name as the sender would, and follows the way to its address.

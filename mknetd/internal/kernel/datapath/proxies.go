@@ -53,24 +53,34 @@ func proxiesIn(m *ebpf.Map) (all []netip.AddrPort) {
 	return all
 }
 
-// ProxyFor returns a proxy through which the list of an endpoint allows a site. The result is invalid if there is none.
-func (d *Datapath) ProxyFor(client netip.Addr, site string, port uint16) (netip.AddrPort, error) {
+// ProxyWay is the way of an endpoint to a site through the company's proxy.
+type ProxyWay struct {
+	Proxy     netip.AddrPort // invalid if the endpoint's family has none
+	IsChecked bool           // the relay judges the endpoint's requests; else all sites pass
+	IsAllowed bool           // by the relay
+}
+
+// ProxyFor asks the programs about a request for a site. owner is the main address of the endpoint that has client.
+func (d *Datapath) ProxyFor(owner, client netip.Addr, site string, port uint16) (ProxyWay, error) {
+	all := proxiesIn(d.objects.HttpProxies)
+	at := slices.IndexFunc(all, func(p netip.AddrPort) bool { return p.Addr().Is6() == client.Is6() })
+	if !d.cfg.HasProxy || at < 0 {
+		return ProxyWay{}, nil
+	}
+	point, err := byAddress[bpf.ProgramPoint]{d.objects.PolicyPoints, "point"}.Read(owner)
+	way := ProxyWay{Proxy: all[at], IsChecked: point != nil && point.Flags&uint32(bpf.ProgramPointFlagPOINT_PROXY) != 0}
 	d.resolving.mu.Lock()
 	names := d.resolving.maps
 	d.resolving.mu.Unlock()
 	programs := d.hellos.of(endpoint.FamilyOf(client)).Load()
-	all := proxiesIn(d.objects.HttpProxies)
-	at := slices.IndexFunc(all, func(p netip.AddrPort) bool { return p.Addr().Is6() == client.Is6() })
-	if !d.cfg.HasProxy || names == nil || programs == nil || at < 0 {
-		return netip.AddrPort{}, nil
+	if !way.IsChecked || names == nil || programs == nil {
+		return way, err
 	}
 	q := listed.Request{Client: netip.AddrPortFrom(client, 0), Server: all[at].Addr(), Name: site, Port: port, Quiet: true}
 	const hookAt, stolen = 64 / 4, 4 // cb[CB_HOOK] in struct __sk_buff, and TC_ACT_STOLEN
 	var context [hookAt + 1]uint32
 	context[hookAt] = uint32(bpf.ProgramHelloHookRELAY_ASKS)
 	verdict, err := programs.Check.Run(&ebpf.RunOptions{Data: q.Frame(names.Secret), Context: context})
-	if err != nil || verdict != stolen {
-		return netip.AddrPort{}, err
-	}
-	return all[at], nil
+	way.IsAllowed = verdict == stolen
+	return way, err
 }
