@@ -221,6 +221,9 @@ func flowLine(f summary.Line, form output, withEndpoint bool) string {
 	line += fmt.Sprintf("%-5s %-4s %-21s %-20s %s", f.Verdict, f.Protocol, summary.Target(f.Flow), cmp.Or(f.Name, "-"),
 		quote.ASCII(strings.TrimSpace(f.Rule+" "+f.Entry)))
 	line += summary.Remarks(f.Note, f.Searched)
+	if f.Proxied {
+		line += " (through the proxy)"
+	}
 	if len(f.OtherNames) > 0 {
 		line += " (same address: " + strings.Join(f.OtherNames, " ") + ")"
 	}

@@ -119,6 +119,7 @@ const (
 	noteShift, helloShift, threeBits = 1, 4, 7
 	tlsFlag, handedOverFlag          = 1 << 7, 1 << 8
 	httpFlag                         = 1 << 9
+	proxiedBit                       = 1 << 15 // in the protocol of a flow, because all flags are taken
 )
 
 var notes = map[flowring.Note]string{
@@ -138,7 +139,11 @@ func encodeRecord(b []byte, seq uint64, r *flowring.Record, rule string, others 
 	if r.HandedOver {
 		flags |= handedOverFlag
 	}
-	for _, n := range [...]uint16{flags, r.Protocol, r.OwnPort, r.PeerPort} {
+	protocol := r.Protocol
+	if r.Proxied {
+		protocol |= proxiedBit
+	}
+	for _, n := range [...]uint16{flags, protocol, r.OwnPort, r.PeerPort} {
 		b = order.AppendUint16(b, n)
 	}
 	peer := r.Peer.As16()
@@ -199,6 +204,8 @@ func (s stored) flow(o *owner) api.Flow {
 		f.Protocol, f.QueryType = api.FlowDNS, strings.TrimPrefix(dnsmessage.Type(protocol).String(), "Type")
 		return f
 	}
+	f.Proxied = protocol&proxiedBit != 0
+	protocol &^= proxiedBit
 	f.Protocol, f.Peer = protocol.String(), netip.AddrFrom16([16]byte(s[24:])).Unmap()
 	f.Private, f.TLS, f.HandedOver = s.has(flowring.Private), s.has(tlsFlag), s.has(handedOverFlag)
 	f.HTTP = s.has(httpFlag) && !s.has(flowring.Denied)

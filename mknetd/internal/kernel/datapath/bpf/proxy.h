@@ -18,6 +18,9 @@ struct target {
 
 #define TARGET_AT (ETH_HLEN + __builtin_offsetof(struct request, fault) + sizeof(__u16))
 
+/* In a record's result, beside OF_REQUEST: it is about a target. */
+#define PROXIED 0x200
+
 /* Only the proxy knows the address of a name. So rules see this public one of AS112 (RFC 7534), which gets no packet. */
 #define ANY_SITE __builtin_bswap32(0xc0af3001)
 
@@ -84,7 +87,7 @@ __noinline int judge_target(struct __sk_buff *skb)
 		x->q.rule = NO_RULE;
 	}
 	if (!t.quiet)
-		record_hello(fault, 0);
+		record_hello(fault | PROXIED, 0);
 	return x->verdict > 0 ? TAKEN : DROP;
 }
 

@@ -51,6 +51,7 @@ type Record struct {
 	Flags             uint16
 	Hello             Hello
 	HTTP              bool // Hello is about a request, or an http rule has admitted the connection
+	Proxied           bool // it is about the target of a request to the company's proxy
 	Note              Note
 	Reason            policy.Reason
 	Rule              uint16 // in the tier of Reason
@@ -81,9 +82,11 @@ func (r *Record) decode(b []byte, boot time.Time) {
 	}
 	if r.Flags&Query == 0 {
 		const ofRequest = 0x100 // OF_REQUEST in bpf/http.h
+		const proxied = 0x200   // PROXIED in bpf/proxy.h
 		result := host.Uint32(b[28:]) >> 16
 		r.Hello = Hello(result)
 		r.HTTP = result&ofRequest != 0
+		r.Proxied = result&proxied != 0
 	}
 	if r.Hello == HelloNoSlot { // the relay refuses it also in audit mode
 		r.Flags |= Denied
