@@ -36,8 +36,8 @@ func Address(f netlab.Family, name string) string {
 	return addresses[f]
 }
 
-// CDN is a dual-stack node with a resolver. Its internet resolves every name, and publishes
-// HTTP/3 and ECH keys for it.
+// CDN is a dual-stack node with a resolver. Its internet resolves every name that does not begin with
+// "not-in-dns.", and publishes HTTP/3 and ECH keys for it.
 type CDN struct {
 	*node.Node
 	Resolver *process.Process
@@ -57,6 +57,9 @@ func Around(t *testing.T, n *node.Node) *CDN {
 	zone := netlab.DNSZone(60, func(name string) []string {
 		if target, isAlias := strings.CutPrefix(name, "alias-of."); isAlias {
 			return []string{target}
+		}
+		if strings.HasPrefix(name, "not-in-dns.") {
+			return nil
 		}
 		return []string{Address(netlab.IPv4, name), Address(netlab.IPv6, name)}
 	})

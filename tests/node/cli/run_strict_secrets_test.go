@@ -9,7 +9,7 @@ func (d desk) testDefaultSecrets(t *testing.T) {
 		count = ` sh -c '{ grep -rsh SECRE[T] ~; env | grep SECRE[T]; } | wc -l'; `
 	)
 	d.tell(t, []story{
-		{"no flag", logIn + "strict" + count + "says 'DB_URL'; says 'GH_TOKEN.*--allow-env NAME$'; wc -l < $said", "0 0 1"},
+		{"no flag", logIn + "strict" + count + "says 'DB_URL (only its secret)'; says 'GH_TOKEN[,.].*--allow-env NAME$'; wc -l < $said", "0 0 1"},
 		{"the old flag", logIn + "strict --hide-secrets" + count, "0 0"},
 		{"turned off", logIn + "strict --show-secrets" + count + "strict --hide-secrets=false" + count, "10 0 10 0"},
 		{"exceptions", logIn + "strict --allow-env GH_TOKEN --allow-write ~/.aws" + count, "3 0"},

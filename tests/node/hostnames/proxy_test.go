@@ -166,6 +166,10 @@ func TestJobBehindAProxy(t *testing.T) {
 	if strings.Contains(out, "--allow 203.") || !strings.Contains(out, "Do not allow") {
 		t.Errorf("the key has another port, and run must not advise the proxy's address: %s", out)
 	}
+	t.Setenv("http_proxy", "")
+	out, err := netlab.Try(l.Daemon, "run", "--config", l.Config, "--user", "nobody", "--allow", "not-in-dns.test:80",
+		"--", "curl", "-s", "http://not-in-dns.test")
+	netlab.Contains(t, fmt.Sprint(out, err), "has not asked this host's proxy", "http_proxy to http://"+proxyName+":3128,")
 }
 
 func TestEachKindBehindAProxy(t *testing.T) {
@@ -183,6 +187,11 @@ func TestEachKindBehindAProxy(t *testing.T) {
 			})
 			b.wantFlow(t, "allow ok.test 443")
 			b.wantFlow(t, "deny bad.test 443")
+			for _, f := range l.FlowsOf(t, "box") {
+				if f.Proxied != (f.Protocol == "tcp" && f.Port == 443) {
+					t.Errorf("only the requests to the proxy must be marked: %+v", f)
+				}
+			}
 		})
 	}
 }
@@ -250,7 +259,14 @@ func TestTargetsBehindAProxy(t *testing.T) {
 	})
 	t.Run("trace", func(t *testing.T) {
 		l.WantTrace(t, "box", "ok.test:443", "yes: ", "to a client that uses the proxy")
-		l.WantTrace(t, "box", "no.ok.test:443", "no: ", "denied by")
+		l.WantTrace(t, "box", "no.ok.test:443", "no: ", "denied by", "also refuses no.ok.test:443")
+		l.bootBehind(t, "veth", "short-list", "ok.test")
+		l.WantTrace(t, "short-list", "bad.test:443", "no: ", "also refuses bad.test:443 to a client that uses the proxy")
+		l.bootBehind(t, "veth", "closed", "egress: [{to: [{cidr: 192.0.2.9/32}]}]")
+		l.WantTrace(t, "closed", "bad.test:443", "no: ")
+	})
+	t.Run("flows", func(t *testing.T) {
+		netlab.Contains(t, l.Command("flows", "box", "--name", "no.ok.test"), "(through the proxy)")
 	})
 }
 
@@ -296,8 +312,10 @@ func TestOnlyAnEntryWithTCPSkipsTheChecks(t *testing.T) {
 
 	b = l.bootBehind(t, "veth", "named", "ok.test "+byName+"/tcp")
 	skips(t, b)
+	l.WantTrace(t, "named", "bad.test:22", "yes: ", "reaches every site")
 	b.policy(t, "revoke", byName)
 	isChecked(t, b)
+	l.WantTrace(t, "named", "bad.test:22", "no: ", "also refuses bad.test:22")
 	b.policy(t, "allow", byName+"/tcp")
 	skips(t, b)
 	denying := l.bootBehind(t, "veth", "denying", "ok.test "+byName+"/tcp")

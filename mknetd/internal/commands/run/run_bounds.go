@@ -44,7 +44,11 @@ func hiddenOf(c *sandbox.Command) (hidden report.Hidden) {
 		return hidden
 	}
 	for _, name := range c.Strict.Variables {
-		hidden.Variables = append(hidden.Variables, quote.Word(name))
+		word := quote.Word(name)
+		if _, isSet := c.Env.Lookup(name); isSet {
+			word += " (only its secret)"
+		}
+		hidden.Variables = append(hidden.Variables, word)
 	}
 	paths, hidesOthers := c.Strict.OwnSecrets()
 	for _, path := range paths {

@@ -38,7 +38,7 @@ type runJob struct {
 	request specapi.CreateRequest
 	account account
 	command sandbox.Command
-	proxies []advice.Proxy // that the command names, and mknetd does not know
+	proxies []string // the key proxy
 }
 
 // execute goes through the stages of doc.go, and returns the job's exit status.
@@ -111,7 +111,7 @@ func (j *runJob) prepareCommand(ctx context.Context, c *client.Client) error {
 		return err
 	}
 	j.request.DNS = chooseDNS(cfg)
-	j.proxies = advice.Proxies(j.command.Env, cfg.Proxy)
+	j.proxies = cfg.Proxy
 	if err := j.account.denySocket(j.socket); err != nil {
 		return err
 	}
@@ -139,7 +139,8 @@ func (j *runJob) runSandboxed(ctx context.Context, c *client.Client) (int, error
 	j.Warn(slices.Concat(j.allowed.Warnings, box.Warnings, pathWarnings(j.who, j.command.Args[0]))...)
 	outcome := j.newOutcome(j.request.ContainerID, j.request.DNS)
 	outcome.Hidden = hiddenOf(&j.command)
-	outcome.Proxies = j.proxies
+	outcome.Company = j.proxies
+	outcome.Proxies = advice.Proxies(j.command.Env, j.proxies)
 	for _, proxy := range outcome.Proxies {
 		j.Warn(proxy.Warning())
 	}

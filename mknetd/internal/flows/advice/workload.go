@@ -16,9 +16,10 @@ type Workload struct {
 	Flows   []api.Flow
 	Spec    policy.SecurityGroupSpec
 	Deny    allowlist.Denials
-	Learns  bool     // learning has set `egressDefault: audit`, so audited flows count as allowed
-	Search  []string // its search domains
-	Proxies []Proxy
+	Learns  bool       // learning has set `egressDefault: audit`, so audited flows count as allowed
+	Search  []string   // its search domains
+	Proxies []Proxy    // that it names, and mknetd does not know
+	Company []string   // the host's key proxy
 	Gateway netip.Addr // of a child kernel, where it reaches the host's localhost
 }
 
