@@ -72,7 +72,7 @@ type Flow struct {
 	TLS        bool     `json:"tls,omitempty"`        // a tls rule has admitted the connection
 	HTTP       bool     `json:"http,omitempty"`       // an http rule has
 	HandedOver bool     `json:"handedOver,omitempty"` // Peer is the `address` of the name's rule
-	Proxied    bool     `json:"proxied,omitempty"`    // Port is the site's; with a Name, Peer is the company's proxy
+	Proxied    bool     `json:"proxied,omitempty"`    // a request to the company's proxy
 	QueryType  string   `json:"queryType,omitempty"`  // "A", "TXT"
 
 	Rule  string `json:"rule,omitempty"`  // "endpoint egress[0]", "NetworkACL/office default"

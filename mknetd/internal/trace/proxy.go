@@ -4,13 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 
-	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/spec/api"
 )
 
-// tryProxy returns the way through the company's proxy if the policy leaves that open, and else the failed direct way.
+// tryProxy returns the way through the company's proxy if the policy allows the site. Else it returns the failed direct
+// way, and adds what a client of the proxy gets.
 func (t *Tracer) tryProxy(
 	ctx context.Context, j job, name string, direct api.TraceReply, directErr error,
 ) (api.TraceReply, error) {
@@ -18,29 +19,32 @@ func (t *Tracer) tryProxy(
 	if err != nil || !way.Proxy.IsValid() {
 		return direct, cmp.Or(directErr, err)
 	}
-	if way.IsChecked && !way.IsAllowed {
-		direct.Because += fmt.Sprintf(". mknet also refuses %s:%d to a client that uses the proxy", name, j.Port)
-		return direct, directErr
+	if way.IsAllowed {
+		proxied, err := t.traceToProxy(ctx, j, name, way.Proxy, cmp.Or(direct.Because, fmt.Sprint(directErr)))
+		if way.IsChecked || proxied.Verdict != api.Dropped { // else another proxy may be open, or a lookup may open it
+			return proxied, err
+		}
 	}
-	proxied, err := t.traceToProxy(ctx, j, name, way)
-	if !way.IsChecked && proxied.Verdict == api.Dropped { // no way leads to the proxy either
-		return direct, directErr
+	if way.IsChecked {
+		direct.Because += fmt.Sprintf(". A client that asks the proxy for %s:%d is refused", name, j.Port)
+	} else {
+		direct.Because += ". But if the endpoint may reach the proxy, it reaches every site through that"
 	}
-	return proxied, err
+	return direct, directErr
 }
 
-// traceToProxy follows the way of a site that the sender may reach through the company's proxy.
-func (t *Tracer) traceToProxy(ctx context.Context, j job, name string, way datapath.ProxyWay) (api.TraceReply, error) {
+// traceToProxy follows the way of a site that the sender may reach through the company's proxy. cause says why the
+// direct way has failed.
+func (t *Tracer) traceToProxy(
+	ctx context.Context, j job, name string, proxy netip.AddrPort, cause string,
+) (api.TraceReply, error) {
 	allowed := api.TraceStation{
-		Outcome: api.Passes, Object: "proxy " + way.Proxy.String(), Inspect: "mknetd flows " + j.sender.Generation.Short(),
-		Why: fmt.Sprintf("no direct way works, but the policy allows %s:%d to a client that uses the proxy", name, j.Port),
+		Outcome: api.Passes, Object: "proxy " + proxy.String(), Inspect: "mknetd flows " + j.sender.Generation.Short(),
+		Why: fmt.Sprintf("the policy allows %s:%d to a client that uses the proxy. The direct way fails: %s",
+			name, j.Port, cause),
 	}
-	if !way.IsChecked {
-		allowed.Why = "no direct way works, but mknet checks no request of this endpoint to the proxy, " +
-			"so a client that uses it reaches every site"
-	}
-	j.To = way.Proxy.Addr()
-	j.Port = way.Proxy.Port()
+	j.To = proxy.Addr()
+	j.Port = proxy.Port()
 	reply, err := t.runWhole(ctx, j, nil)
 	reply.Stations = slices.Insert(reply.Stations, 0, allowed)
 	return reply, err

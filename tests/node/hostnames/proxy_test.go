@@ -166,10 +166,21 @@ func TestJobBehindAProxy(t *testing.T) {
 	if strings.Contains(out, "--allow 203.") || !strings.Contains(out, "Do not allow") {
 		t.Errorf("the key has another port, and run must not advise the proxy's address: %s", out)
 	}
+	out = job(proxyName+":3128", "localhost:8080")
+	if strings.Contains(out, "--allow 203.") || !strings.Contains(out, "localhost into no_proxy") {
+		t.Errorf("no entry cures a request for localhost: %s", out)
+	}
+
+	unknown := func() string {
+		out, err := netlab.Try(l.Daemon, "run", "--config", l.Config, "--user", "nobody", "--allow", "not-in-dns.test:80",
+			"--", "sh", "-c", "getent hosts not-in-dns.test; curl -s http://not-in-dns.test >/dev/null; exit 1")
+		return fmt.Sprint(out, err)
+	}
+	if out := unknown(); strings.Contains(out, "hint:") {
+		t.Errorf("the job has asked the proxy, and needs no DNS: %s", out)
+	}
 	t.Setenv("http_proxy", "")
-	out, err := netlab.Try(l.Daemon, "run", "--config", l.Config, "--user", "nobody", "--allow", "not-in-dns.test:80",
-		"--", "curl", "-s", "http://not-in-dns.test")
-	netlab.Contains(t, fmt.Sprint(out, err), "has not asked this host's proxy", "http_proxy to http://"+proxyName+":3128,")
+	netlab.Contains(t, unknown(), "has not asked this host's proxy", "http_proxy to http://"+proxyName+":3128,")
 }
 
 func TestEachKindBehindAProxy(t *testing.T) {
@@ -259,11 +270,14 @@ func TestTargetsBehindAProxy(t *testing.T) {
 	})
 	t.Run("trace", func(t *testing.T) {
 		l.WantTrace(t, "box", "ok.test:443", "yes: ", "to a client that uses the proxy")
-		l.WantTrace(t, "box", "no.ok.test:443", "no: ", "denied by", "also refuses no.ok.test:443")
+		l.WantTrace(t, "box", "no.ok.test:443", "no: ", "denied by", "no.ok.test:443 is refused")
 		l.bootBehind(t, "veth", "short-list", "ok.test")
-		l.WantTrace(t, "short-list", "bad.test:443", "no: ", "also refuses bad.test:443 to a client that uses the proxy")
+		l.WantTrace(t, "short-list", "bad.test:443", "no: ", "asks the proxy for bad.test:443 is refused")
 		l.bootBehind(t, "veth", "closed", "egress: [{to: [{cidr: 192.0.2.9/32}]}]")
 		l.WantTrace(t, "closed", "bad.test:443", "no: ")
+		l.ApplyPolicy(t, node.ClosePort82)
+		l.BootWorkload(t, "veth", "open", nil)
+		l.WantTrace(t, "open", "ok.test:82", "uses the proxy. The direct way fails", "acl drop by NetworkACL/")
 	})
 	t.Run("flows", func(t *testing.T) {
 		netlab.Contains(t, l.Command("flows", "box", "--name", "no.ok.test"), "(through the proxy)")
@@ -311,11 +325,11 @@ func TestOnlyAnEntryWithTCPSkipsTheChecks(t *testing.T) {
 	}
 
 	b = l.bootBehind(t, "veth", "named", "ok.test "+byName+"/tcp")
+	l.WantTrace(t, "named", "bad.test:22", "reaches every site")
 	skips(t, b)
-	l.WantTrace(t, "named", "bad.test:22", "yes: ", "reaches every site")
 	b.policy(t, "revoke", byName)
 	isChecked(t, b)
-	l.WantTrace(t, "named", "bad.test:22", "no: ", "also refuses bad.test:22")
+	l.WantTrace(t, "named", "bad.test:22", "no: ", "bad.test:22 is refused")
 	b.policy(t, "allow", byName+"/tcp")
 	skips(t, b)
 	denying := l.bootBehind(t, "veth", "denying", "ok.test "+byName+"/tcp")

@@ -57,7 +57,7 @@ func proxiesIn(m *ebpf.Map) (all []netip.AddrPort) {
 type ProxyWay struct {
 	Proxy     netip.AddrPort // invalid if the endpoint's family has none
 	IsChecked bool           // the relay judges the endpoint's requests; else all sites pass
-	IsAllowed bool           // by the relay
+	IsAllowed bool           // the policy allows the site
 }
 
 // ProxyFor asks the programs about a request for a site. owner is the main address of the endpoint that has client.
@@ -73,7 +73,7 @@ func (d *Datapath) ProxyFor(owner, client netip.Addr, site string, port uint16) 
 	names := d.resolving.maps
 	d.resolving.mu.Unlock()
 	programs := d.hellos.of(endpoint.FamilyOf(client)).Load()
-	if !way.IsChecked || names == nil || programs == nil {
+	if err != nil || names == nil || programs == nil {
 		return way, err
 	}
 	q := listed.Request{Client: netip.AddrPortFrom(client, 0), Server: all[at].Addr(), Name: site, Port: port, Quiet: true}
