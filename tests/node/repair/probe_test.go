@@ -257,11 +257,11 @@ func TestProbeIsSilentAndInvisible(t *testing.T) {
 		ns.Run(t, "sh", "-ec", count)
 	}
 	traffic := func() (text string) {
-		list, err := n.Client(t).Activity(t.Context())
-		netlab.Must(t, err)
-		for _, a := range list.Endpoints {
-			if a.Mode.HasShim() { // the others send neighbour discovery
-				text += fmt.Sprintf("%s %+v\n", a.Attachment, a.Traffic)
+		for _, ep := range n.List(t) {
+			if ep.Mode.HasShim() { // the others send neighbour discovery
+				totals, err := n.Client(t).Usage(t.Context(), ep.Generation) // Activity has a gateway's packets late
+				netlab.Must(t, err)
+				text += fmt.Sprintf("%s %+v\n", ep.Attachment, totals)
 			}
 		}
 		return text
