@@ -43,10 +43,8 @@ run_lane() { # PART...
 
 # start_session runs a lane in the background, in a session of its own. Linux first shares the CPU between sessions (see
 # "autogroup" in sched(7)). In our session, a guest's one thread would starve among the many of the private hosts.
-start_session() { # NICE PART...
-	setsid bash -c "$(declare -p commit results; declare -f is_on_commit run_lane)"'
-		echo "$1" 2>/dev/null >/proc/self/autogroup
-		run_lane "${@:2}"' lane "$@" &
+start_session() { # PART...
+	setsid bash -c "$(declare -p commit results; declare -f is_on_commit run_lane)"'; run_lane "$@"' lane "$@" &
 	sessions+=("-$!")
 }
 sessions=()
@@ -57,10 +55,10 @@ scripts/vulncheck.sh --if-online
 make build-gate # before two lanes would build the same
 trap 'kill -- "${sessions[@]}" 2>/dev/null' EXIT # the terminal's signals do not reach them
 trap 'exit 130' INT
-start_session -2 "${guests[@]}" # the longest chain of steps
-start_session 0 "${packages[@]}"
-run_lane "${node[@]}" # it fills both cores, so the next two lanes wait for it
-start_session 0 "${faults[@]}"
+start_session "${guests[@]}" # the longest chain of steps
+run_lane "${node[@]}" # with less than a core, its tests miss their time limits; so the other lanes wait for it
+start_session "${packages[@]}"
+start_session "${faults[@]}"
 run_lane "${engines[@]}"
 wait
 trap - EXIT
