@@ -56,7 +56,7 @@ make build-gate # before two lanes would build the same
 trap 'kill -- "${sessions[@]}" 2>/dev/null' EXIT # the terminal's signals do not reach them
 trap 'exit 130' INT
 start_session "${guests[@]}" # the longest chain of steps
-run_lane "${node[@]}" # with less than a core, its tests miss their time limits; so the other lanes wait for it
+run_lane "${node[@]}" # its tests need a whole core, so the other lanes wait for it
 start_session "${packages[@]}"
 start_session "${faults[@]}"
 run_lane "${engines[@]}"

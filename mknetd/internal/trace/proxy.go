@@ -21,7 +21,8 @@ func (t *Tracer) tryProxy(
 	}
 	if way.IsAllowed {
 		proxied, err := t.traceToProxy(ctx, j, name, way.Proxy, cmp.Or(direct.Because, fmt.Sprint(directErr)))
-		if way.IsChecked || proxied.Verdict != api.Dropped { // else another proxy may be open, or a lookup may open it
+		// Without checks, one drop proves nothing: another proxy may be open, or a lookup may open this one.
+		if way.IsChecked || proxied.Verdict != api.Dropped {
 			return proxied, err
 		}
 	}

@@ -152,12 +152,15 @@ func TestRealClientsBehindRealProxies(t *testing.T) {
 func TestJobBehindAProxy(t *testing.T) {
 	l := newLab(t, proxyKey)
 	l.startProxy(t, "squid")
+	run := func(list, script string) string {
+		flags := []string{"run", "--config", l.Config, "--user", "nobody", "--fail-on-denial", "--allow", list}
+		out, err := netlab.Try(l.Daemon, append(flags, "--", "sh", "-c", script)...)
+		return fmt.Sprint(out, err)
+	}
 	job := func(proxy, site string) string {
 		t.Setenv("http_proxy", "http://user:secret@"+proxy)
 		t.Setenv("no_proxy", "")
-		out, err := netlab.Try(l.Daemon, "run", "--config", l.Config, "--user", "nobody", "--allow", "ok.test:80",
-			"--fail-on-denial", "--", "curl", "-s", "http://"+site)
-		return fmt.Sprint(out, err)
+		return run("ok.test:80", "curl -s http://"+site)
 	}
 	netlab.Contains(t, job(proxyName+":3128", "ok.test"), "site ok.test", "<nil>")
 	netlab.Contains(t, job(proxyName+":3128", "bad.test"), "exit status 123", "--allow bad.test:80")
@@ -171,16 +174,14 @@ func TestJobBehindAProxy(t *testing.T) {
 		t.Errorf("no entry cures a request for localhost: %s", out)
 	}
 
-	unknown := func() string {
-		out, err := netlab.Try(l.Daemon, "run", "--config", l.Config, "--user", "nobody", "--allow", "not-in-dns.test:80",
-			"--", "sh", "-c", "getent hosts not-in-dns.test; curl -s http://not-in-dns.test >/dev/null; exit 1")
-		return fmt.Sprint(out, err)
-	}
-	if out := unknown(); strings.Contains(out, "hint:") {
+	const list = "not-in-dns.test:80"
+	const script = "getent hosts not-in-dns.test; curl -s http://not-in-dns.test >/dev/null; exit 1"
+	out = run(list, script)
+	if strings.Contains(out, "hint:") {
 		t.Errorf("the job has asked the proxy, and needs no DNS: %s", out)
 	}
 	t.Setenv("http_proxy", "")
-	netlab.Contains(t, unknown(), "has not asked this host's proxy", "http_proxy to http://"+proxyName+":3128,")
+	netlab.Contains(t, run(list, script), "has not asked this host's proxy", "http_proxy to http://"+proxyName+":3128,")
 }
 
 func TestEachKindBehindAProxy(t *testing.T) {

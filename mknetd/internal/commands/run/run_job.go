@@ -38,7 +38,7 @@ type runJob struct {
 	request specapi.CreateRequest
 	account account
 	command sandbox.Command
-	proxies []string // the key proxy
+	proxies []string // the entries of the key proxy
 }
 
 // execute goes through the stages of doc.go, and returns the job's exit status.
@@ -139,7 +139,7 @@ func (j *runJob) runSandboxed(ctx context.Context, c *client.Client) (int, error
 	j.Warn(slices.Concat(j.allowed.Warnings, box.Warnings, pathWarnings(j.who, j.command.Args[0]))...)
 	outcome := j.newOutcome(j.request.ContainerID, j.request.DNS)
 	outcome.Hidden = hiddenOf(&j.command)
-	outcome.Company = j.proxies
+	outcome.HostProxies = j.proxies
 	outcome.Proxies = advice.Proxies(j.command.Env, j.proxies)
 	for _, proxy := range outcome.Proxies {
 		j.Warn(proxy.Warning())

@@ -18,9 +18,10 @@ type Workload struct {
 	Deny    allowlist.Denials
 	Learns  bool       // learning has set `egressDefault: audit`, so audited flows count as allowed
 	Search  []string   // its search domains
-	Proxies []Proxy    // that it names, and mknetd does not know
-	Company []string   // the host's key proxy
+	Proxies []Proxy    // those in its variables that mknetd does not know
 	Gateway netip.Addr // of a child kernel, where it reaches the host's localhost
+
+	HostProxies []string // the entries of the key proxy
 }
 
 // isGateway reports whether a flow's peer stands for the host's localhost.

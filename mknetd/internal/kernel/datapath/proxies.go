@@ -60,7 +60,8 @@ type ProxyWay struct {
 	IsAllowed bool           // the policy allows the site
 }
 
-// ProxyFor asks the programs about a request for a site. owner is the main address of the endpoint that has client.
+// ProxyFor asks the programs about a request for a site. owner is the endpoint's main address, and client the
+// address from which it sends.
 func (d *Datapath) ProxyFor(owner, client netip.Addr, site string, port uint16) (ProxyWay, error) {
 	all := proxiesIn(d.objects.HttpProxies)
 	at := slices.IndexFunc(all, func(p netip.AddrPort) bool { return p.Addr().Is6() == client.Is6() })
