@@ -5,8 +5,8 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/host.sh
 # The lanes run side by side, because many tests mostly wait. Parts that write the same files in bin share a lane.
-guests=(kernels vm twokernel)
-packages=(package jobs systemd arm64 demo)
+guests=(kernels vm twokernel jobs)
+packages=(package systemd arm64 demo)
 node=(lint lint-ci integration test race)
 faults=(strict sweep upgrade faults crash fuzz)
 engines=(callers runtimes clusters)
