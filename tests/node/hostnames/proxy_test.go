@@ -169,9 +169,17 @@ func TestJobBehindAProxy(t *testing.T) {
 	if strings.Contains(out, "--allow 203.") || !strings.Contains(out, "Do not allow") {
 		t.Errorf("the key has another port, and run must not advise the proxy's address: %s", out)
 	}
-	out = job(proxyName+":3128", "localhost:8080")
-	if strings.Contains(out, "--allow 203.") || !strings.Contains(out, "localhost into no_proxy") {
-		t.Errorf("no entry cures a request for localhost: %s", out)
+	const loopback = "localhost,127.0.0.1,::1"
+	for _, site := range []string{"localhost:8080", "127.0.0.1:8080", "[::1]:8080"} {
+		out = job(proxyName+":3128", site)
+		if strings.Contains(out, "--allow 203.") || !strings.Contains(out, loopback+" to no_proxy") {
+			t.Errorf("no entry cures a request for %s: %s", site, out)
+		}
+		t.Setenv("no_proxy", loopback)
+		out = run("ok.test:80", "curl -s http://"+site)
+		if strings.Contains(out, "no_proxy") {
+			t.Errorf("the hint does not cure a request for %s: %s", site, out)
+		}
 	}
 
 	const list = "not-in-dns.test:80"
@@ -181,7 +189,7 @@ func TestJobBehindAProxy(t *testing.T) {
 		t.Errorf("the job has asked the proxy, and needs no DNS: %s", out)
 	}
 	t.Setenv("http_proxy", "")
-	netlab.Contains(t, run(list, script), "has not asked this host's proxy", "http_proxy to http://"+proxyName+":3128,")
+	netlab.Contains(t, run(list, script), "needs this host's proxy", "http_proxy lead to http://"+proxyName+":3128,")
 }
 
 func TestEachKindBehindAProxy(t *testing.T) {
