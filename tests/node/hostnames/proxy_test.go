@@ -188,8 +188,12 @@ func TestJobBehindAProxy(t *testing.T) {
 	if strings.Contains(out, "hint:") {
 		t.Errorf("the job has asked the proxy, and needs no DNS: %s", out)
 	}
+	out = run(list, "getent hosts not-in-dns.test; curl -sf http://not-in-dns.test:8080")
+	if strings.Contains(out, "DNS server") || !strings.Contains(out, "--allow not-in-dns.test:8080") {
+		t.Errorf("the job has asked the proxy for another port, and needs only an entry: %s", out)
+	}
 	t.Setenv("http_proxy", "")
-	netlab.Contains(t, run(list, script), "needs this host's proxy", "http_proxy lead to http://"+proxyName+":3128,")
+	netlab.Contains(t, run(list, script), "needs this host's proxy", "http_proxy to http://"+proxyName+":3128,")
 }
 
 func TestEachKindBehindAProxy(t *testing.T) {
