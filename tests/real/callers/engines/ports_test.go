@@ -192,8 +192,16 @@ func (h *host) portsAsOnABridge(t *testing.T, flags string) {
 func (h *host) portsFollowTheRoute(t *testing.T) {
 	h.sh(t, "docker network create -d mknet low; docker network create -d mknet high")
 	h.runEcho(t, "both", "--network low"+echoPorts("7400"))
-	for _, step := range []string{"connect --gw-priority 5 high", "disconnect low", "connect low", "disconnect high"} {
-		h.sh(t, "docker network "+step+" both")
+	for _, step := range []struct{ command, publisher string }{
+		{"connect --gw-priority 5 high", "high"},
+		{"disconnect low", "high"},
+		{"connect low", "high"},
+		{"disconnect high", "low"},
+	} {
+		h.sh(t, "docker network "+step.command+" both")
+		// dockerd stores a priority only after the Join, so the ports move at the next sweep.
+		address := h.sh(t, "docker inspect -f '{{.NetworkSettings.Networks."+step.publisher+".IPAddress}}' both")
+		h.await(t, "iptables -t nat -S MKNET_PORTS", "MKNET_PORTS -p tcp -m tcp --dport 7400 -j DNAT --to-destination "+address+":7")
 		wantEcho(t, h.Internet, netlab.HostAddr, 7400, netlab.InternetAddr+":")
 		wantEcho(t, nil, "::1", 7400)
 	}
