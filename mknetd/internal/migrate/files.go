@@ -33,9 +33,6 @@ func Files(cfg config.Config, st *records.Store, bootID string, log *slog.Logger
 	if err := removeFences(cfg.StateDir); err != nil {
 		return err
 	}
-	if err := convertRecords(st); err != nil {
-		return err
-	}
 	return convertDatabase(cfg, st, bootID, log)
 }
 

@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"strings"
 
 	"mknet/internal/linux/uptime"
 	"mknet/mknetd/internal/config"
@@ -31,7 +32,7 @@ func Check(cfg config.Config) error {
 	}
 	if len(running) > 0 && hasOldBuild(cfg.PinDir()) {
 		return &Refusal{
-			Cause: "this mknetd cannot take over the running endpoints of a release before 0.10: " + restart.Names(running),
+			Cause: "this mknetd cannot take over the running endpoints of a release before 0.11: " + restart.Names(running),
 			Step:  "stop their containers, jobs and children, or reboot",
 		}
 	}
@@ -42,7 +43,9 @@ func Check(cfg config.Config) error {
 // sets its mark.
 func hasOldBuild(pinDir string) bool {
 	marks, _ := fs.Glob(os.DirFS(pinDir), "build-*") // the pattern is valid
-	return len(marks) > 0 && !slices.Contains(marks, "build-"+bpf.Build()) && !restart.HasVersion()
+	release, _, _ := strings.Cut(restart.LastVersion(), "+") // later commits add a suffix
+	isOld := release == "" || release == "0.10"
+	return len(marks) > 0 && !slices.Contains(marks, "build-"+bpf.Build()) && isOld
 }
 
 // CheckFirstRelease returns a *Refusal if release 0.1 has run since the boot. No other release can remove its rules.

@@ -17,7 +17,6 @@ import (
 	"mknet/mknetd/internal/optional/containers/store"
 	"mknet/mknetd/internal/optional/containers/wanted"
 	"mknet/mknetd/internal/policy/kept"
-	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -29,7 +28,7 @@ type check func(t *testing.T, before, after string)
 
 // formats has each kind of stored file. A file of another kind fails the test.
 var formats = map[string]check{
-	"state/endpoints/*.json":             recordIsWhole,
+	"state/endpoints/*.json":             isWhole[endpoint.Endpoint],
 	"state/addresses/*.json":             isWhole[ipam.Hold],
 	"state/policies/accepted.json":       isWhole[[]acceptedDocument],
 	"state/containers/*.member":          isWhole[wanted.Member],
@@ -138,16 +137,6 @@ func decoded[T any](path string) (value T) {
 
 func isWhole[T any](t *testing.T, before, after string) {
 	sample.WantWhole(t, before, decoded[T](after))
-}
-
-func recordIsWhole(t *testing.T, before, after string) {
-	was := decoded[endpoint.Endpoint](before)
-	now := decoded[endpoint.Endpoint](after)
-	now.UpdatedAt = was.UpdatedAt
-	if lists.MigratedPolicy(was) != was.Policy { // TestPoliciesOfEachReleaseHaveTheirDenials compares these
-		now.Policy = was.Policy
-	}
-	sample.WantWhole(t, before, now)
 }
 
 func isUnchanged(t *testing.T, before, after string) {

@@ -3,10 +3,8 @@ package migrate
 import (
 	"reflect"
 	"slices"
-	"strings"
 	"testing"
 
-	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/policydir"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
@@ -51,42 +49,6 @@ func TestWorkloadsOfEachRelease(t *testing.T) {
 			ep := found[0]
 			if own := must(policy.ParseOwn([]byte(ep.Policy))); own.Spec.EgressDefault != policy.Reject {
 				t.Errorf("%s has the policy %s", name, ep.Policy)
-			}
-		}
-	})
-}
-
-func TestChildOfEachReleaseFollowsTheHostsDNS(t *testing.T) {
-	sample.EachWithChangedLists(t, func(t *testing.T, dir string) {
-		st, _ := start(t, dir, bootOfRecords(dir))
-		if kid := endpoint.Find(st.List(), "kid"); len(kid) != 1 || kid[0].BaseDNS == nil {
-			t.Errorf("got %+v, want one child with baseDNS", kid)
-		}
-	})
-}
-
-// Release 0.5 has stored no baseDNS.
-func TestChildWithoutServersFollowsTheHostsDNS(t *testing.T) {
-	for servers, follows := range map[string]bool{"": true, "192.0.2.53": false} {
-		ep := endpoint.Endpoint{Mode: endpoint.Multikernel}
-		ep.DNS = endpoint.DNS{Nameservers: strings.Fields(servers), Search: []string{"example.org"}}
-		convertRecord(&ep)
-		if (ep.BaseDNS != nil) != follows || (follows && ep.BaseDNS.Search[0] != "example.org") {
-			t.Errorf("with the servers %q: got the baseDNS %+v", servers, ep.BaseDNS)
-		}
-	}
-}
-
-// A copy of a record's policy must not open a denied name. Release 0.7 has kept the denials only in the list.
-func TestPoliciesOfEachReleaseHaveTheirDenials(t *testing.T) {
-	sample.EachWithDenials(t, func(t *testing.T, dir string) {
-		stored := must(records.Peek(dir + "/state"))
-		st, _ := start(t, dir, bootOfRecords(dir))
-		for _, was := range stored {
-			before := must(lists.PartOf(was.Policy))
-			after := must(lists.PartOf(must(st.Get(was.Generation)).Policy))
-			if !slices.Contains(after.Entries.Words(), "!z.wild.test") || !reflect.DeepEqual(after.Policy, before.Policy) {
-				t.Errorf("%s had %+v, and has %+v", was.PodName(), before, after)
 			}
 		}
 	})

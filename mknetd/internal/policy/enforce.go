@@ -20,7 +20,6 @@ import (
 // openPolicy fills the policy maps and then switches all links to this process's
 // programs. Until then the earlier programs enforce the earlier rules.
 func (m *Manager) openPolicy(dp *datapath.Datapath) error {
-	m.addWebChecks()
 	all := m.store.List() // with endpoints that are being deleted, because their link may still be up
 	var endpoints []enforcer.Endpoint
 	for _, ep := range all {

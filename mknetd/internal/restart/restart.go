@@ -117,10 +117,10 @@ func Source() config.Source {
 	return was.Source
 }
 
-// HasVersion reports whether the last start of mknetd has noted its version.
-func HasVersion() bool {
+// LastVersion returns the version that the last start of mknetd has noted, or "".
+func LastVersion() string {
 	was, _ := readNote()
-	return was.Version != ""
+	return was.Version
 }
 
 // StateDir returns the key stateDir of the last start of mknetd, or its default.

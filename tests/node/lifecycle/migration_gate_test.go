@@ -65,7 +65,14 @@ func TestGateKnowsBuildsByTheirMarks(t *testing.T) {
 			name:    "release 0.9",
 			plant:   "cp /run/mknetd/settings-*.json /run/note; " + leaveNoVersion + plantMark + "45523a7ee7770110",
 			undo:    "mv /run/note /run/mknetd/settings-*.json",
-			refusal: []string{"before 0.10", "kid (", "web (", "stop their containers", "reboot"},
+			refusal: []string{"before 0.11", "kid (", "web (", "stop their containers", "reboot"},
+		},
+		{
+			name: "release 0.10",
+			plant: `cp /run/mknetd/settings-*.json /run/note; sed -i 's/"version":"[^"]*"/"version":"0.10"/' ` +
+				"/run/mknetd/settings-*.json; " + plantMark + "89abcdef01234567",
+			undo:    "mv /run/note /run/mknetd/settings-*.json",
+			refusal: []string{"before 0.11", "kid (", "web (", "reboot"},
 		},
 		{
 			name:    "release 0.1",

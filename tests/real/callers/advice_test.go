@@ -14,10 +14,10 @@ import (
 )
 
 // follow pastes the command of doctor's only finding.
-func follow(t *testing.T, n *node.Node, checks, before string) {
+func follow(t *testing.T, n *node.Node, before string) {
 	t.Helper()
 	t.Setenv("SUDO_UID", "")
-	found := n.Doctor(t, checks)
+	found := n.Doctor(t)
 	if len(found) != 1 || !strings.Contains(found[0], before) {
 		t.Fatalf("doctor finds %q, want one finding with %q", found, before)
 	}
@@ -55,11 +55,6 @@ func (s strangers) wantShutOut(t *testing.T) {
 	netlab.MustNotConnect(t, s.onBridge, s.server)
 }
 
-func (s strangers) wantLetIn(t *testing.T) {
-	t.Helper()
-	netlab.Must(t, netlab.ProbeTCP(s.onUplink, netip.MustParseAddr(strangerAddresses[0]), s.server))
-}
-
 const defaultPool = `pools: [{name: pods, prefix: 10.66.0.0/16, prefix6: "fd00:66::/64"}]`
 
 func TestAdviceForFirewalld(t *testing.T) {
@@ -86,14 +81,7 @@ func TestAdviceForFirewalld(t *testing.T) {
 		n.DoctorSilent(t)
 	}
 	netlab.MustNotConnect(t, pod.Namespace, netlab.ServeTCP(t, n.Internet, netlab.InternetAddr+":81"))
-	follow(t, n, "", "trust mknet's links: ")
-	works()
-
-	t.Log("the advice of release 0.10")
-	netlab.Shell(t, `firewall-cmd --permanent --delete-policy=from-mknet; firewall-cmd --permanent --delete-zone=mknet
-		firewall-cmd --permanent --zone=trusted --add-source=10.66.0.0/16 --add-source=172.30.0.0/16; firewall-cmd --reload`)
-	s.wantLetIn(t)
-	follow(t, n, "upgrade", "trust only mknet's links: ")
+	follow(t, n, "trust mknet's links: ")
 	works()
 }
 
@@ -106,7 +94,7 @@ func TestAdviceForUFW(t *testing.T) {
 	s := newStrangers(t, n)
 	pod := n.BootWorkload(t, "veth", "pod", nil)
 	dns := netlab.ServeTCP(t, nil, netlab.HostAddr+":53")
-	follow(t, n, "", "accept these packets: ")
+	follow(t, n, "accept these packets: ")
 	netlab.MustConnect(t, pod.Namespace, dns)
 	netlab.MustNotConnect(t, pod.Namespace, s.server)
 	strangers{s.onUplink, s.onBridge, dns}.wantShutOut(t)
@@ -116,13 +104,6 @@ func TestAdviceForUFW(t *testing.T) {
 	netlab.Must(t, err)
 	command := regexp.MustCompile("`ufw (allow [^`]*)`").FindStringSubmatch(string(manual))[1]
 	netlab.Shell(t, "ufw "+command)
-	netlab.MustConnect(t, pod.Namespace, s.server)
-	s.wantShutOut(t)
-
-	t.Log("the manual of release 0.10")
-	netlab.Shell(t, "ufw delete "+command+"; ufw allow from 10.66.0.0/16")
-	s.wantLetIn(t)
-	follow(t, n, "upgrade", "mknet's links: ")
 	netlab.MustConnect(t, pod.Namespace, s.server)
 	s.wantShutOut(t)
 	n.DoctorSilent(t)

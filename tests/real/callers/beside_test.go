@@ -52,7 +52,7 @@ func beside(t *testing.T, other neighbour) {
 	running := other.start(t, n)
 	n.Start(t)
 	if other == (firewalld{}) {
-		follow(t, n, "", "trust mknet's links: ")
+		follow(t, n, "trust mknet's links: ")
 	}
 
 	pods, children := map[string]*netlab.Namespace{}, map[string]*node.Child{}

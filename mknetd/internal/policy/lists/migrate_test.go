@@ -51,19 +51,6 @@ func TestStoredListsOfEachRelease(t *testing.T) {
 	})
 }
 
-func TestPolicyOfARecordGetsTheDenialsOfItsList(t *testing.T) {
-	const denying = "mode: enforce, entries: ['!x.test:25']"
-	for _, c := range []struct{ keys, policy, want string }{
-		{denying, `{"egressDefault":"reject"}`, string(policyText(t, "egressDefault: reject, deny: ['x.test:25']"))},
-		{denying, `{"deny":["y.test"]}`, `{"deny":["y.test"]}`},
-		{denying, "[", "["},
-		{"mode: enforce", "{}", "{}"},
-	} {
-		p := endpoint.Policy(c.policy)
-		wantText(t, c, MigratedPolicy(endpoint.Endpoint{List: stored(t, c.keys).Encode(), Policy: p}), c.want)
-	}
-}
-
 func TestRecordsOfOlderReleases(t *testing.T) {
 	const wildcard = `{"to":[{"domain":"*.a.test"}],"protocol":"tls","ports":[{"port":443}]}`
 	const dead = `{"to":[{"domain":"x.a.test","address":"100::1"}],"protocol":"udp","ports":[{"port":53}]}`
