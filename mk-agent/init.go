@@ -118,8 +118,12 @@ const initNeedsRoot = "the image's init would be root, and so would control this
 // mayBeRoot is false on Multikernel Linux, unless the user has asked for root.
 func mayBeRoot(line cmdline.Line) bool {
 	listen, _ := transport.Parse(line.Value(childboot.KeyListen)) // the agent reports a wrong one
-	user, _, _ := strings.Cut(line.Value(childboot.KeyUser), ":")
-	return !listen.Multikernel() || user == "root" || user == "0"
+	return !onMultikernel(line, listen) || childboot.IsRoot(line.Value(childboot.KeyUser))
+}
+
+// onMultikernel reports whether root in this child controls the host.
+func onMultikernel(line cmdline.Line, listen transport.Address) bool {
+	return listen.Multikernel() || line.Value(childboot.KeyMultikernel) == "1"
 }
 
 func allowsJobs(line cmdline.Line) bool { return line.Value(childboot.KeyJobs) == "1" }

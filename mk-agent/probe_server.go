@@ -13,13 +13,23 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/child/childboot"
 	"mknet/internal/child/probe"
 	"mknet/internal/linux/procsys"
 	"mknet/internal/version"
+	"mknet/mk-agent/internal/cmdline"
+	"mknet/mk-agent/internal/link"
 )
 
-// probeLink is the interface that mk-shim names by default.
-const probeLink = "mkn0"
+// childLink returns the interface that mk-agent has configured: the NIC, or the one that mk-shim names by default.
+func childLink() string {
+	text, _ := os.ReadFile(kernelCmdline) // without it, the agent has no NIC either
+	nic, err := link.FindNIC()
+	if err != nil || cmdline.Parse(string(text)).Value(childboot.KeyNIC) != "1" {
+		return "mkn0"
+	}
+	return nic.Attrs().Name
+}
 
 // serveProbe is the child's end of package probe. It answers the host's requests until they end. The echo servers last
 // as long as the process.
@@ -62,9 +72,9 @@ func serveProbe(requests io.Reader, replies io.Writer) error {
 }
 
 func describeChild() (probe.Hello, error) {
-	device, err := net.InterfaceByName(probeLink)
+	device, err := net.InterfaceByName(childLink())
 	if err != nil {
-		return probe.Hello{}, fmt.Errorf("the probe runs only in a child: %s: %w", probeLink, err)
+		return probe.Hello{}, fmt.Errorf("the probe runs only in a child: %s: %w", childLink(), err)
 	}
 	ipv6Off, _ := procsys.Read("net/ipv6/conf/all/disable_ipv6") // a kernel without IPv6 has no such file
 	kernel, err := probe.RunningKernel()
@@ -122,8 +132,8 @@ func sendDatagram(d probe.Datagram) error {
 		return errors.Join(err, optionErr)
 	}}
 	// The gateway of IPv6 is link-local. Other addresses ignore the zone.
-	from := netip.AddrPortFrom(d.From.WithZone(probeLink), 0)
-	to := netip.AddrPortFrom(d.To.Addr().WithZone(probeLink), d.To.Port())
+	from := netip.AddrPortFrom(d.From.WithZone(childLink()), 0)
+	to := netip.AddrPortFrom(d.To.Addr().WithZone(childLink()), d.To.Port())
 	conn, err := config.ListenPacket(context.Background(), "udp", from.String())
 	if err != nil {
 		return err

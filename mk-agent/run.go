@@ -53,9 +53,8 @@ func run(o options) (status int, err error) {
 		return 0, &coded{exitUsage, err}
 	}
 	if text, err := os.ReadFile(o.cmdline); err == nil && o.identity == "" {
-		line := cmdline.Parse(string(text))
-		o.jobs = o.jobs || allowsJobs(line)
-		o.knock = line.Value(childboot.KeyKnock)
+		o.line = cmdline.Parse(string(text))
+		o.jobs = o.jobs || allowsJobs(o.line)
 	}
 	r := &runner{options: o, log: log, signals: make(chan os.Signal, len(command.Passed)), served: make(chan error, 1)}
 	signal.Notify(r.signals, unix.SIGTERM, unix.SIGINT, unix.SIGUSR1)
@@ -237,6 +236,9 @@ func (r *runner) report(status int) int {
 	if !complete && !r.isJob && machine.Role() == mounts.MachineInit { // the rest ends with the power
 		status = cmp.Or(status, statusFailed)
 		r.cause = cmp.Or(r.cause, errConsoleStalled)
+	}
+	if r.network.alone != nil {
+		return status
 	}
 	warn(r.log, r.awaitHost(status))
 	ctx, cancel := context.WithTimeout(context.Background(), reportPatience)

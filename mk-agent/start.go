@@ -105,7 +105,7 @@ func (r *runner) startOwn() error {
 func (r *runner) defaultUser() string {
 	text, _ := os.ReadFile(r.cmdline) // with --identity, there may be none
 	user := cmdline.Parse(string(text)).Value(childboot.KeyUser)
-	if user == "" && r.network.address.Multikernel() {
+	if user == "" && onMultikernel(r.line, r.network.address) {
 		return childboot.MultikernelUser
 	}
 	return user
@@ -114,7 +114,7 @@ func (r *runner) defaultUser() string {
 func (r *runner) startProcess(p command.Process) error {
 	p.Env = p.Env.With(childboot.GatewayVariable, r.network.agent.Gateway().String())
 	user := p.Sys.Credential
-	p.NoNewPrivileges = user != nil && user.Uid != 0 && r.network.address.Multikernel()
+	p.NoNewPrivileges = user != nil && user.Uid != 0 && onMultikernel(r.line, r.network.address)
 	if user != nil && (machine.Role() == mounts.MachineInit || p.NoNewPrivileges) {
 		workload.AllowWithoutCapabilities(user.Gid)
 	}

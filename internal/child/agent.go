@@ -32,6 +32,7 @@ type Agent struct {
 	socket  string            // the Unix socket on the host, if there is one
 	cid     string
 	random  bool // we have chosen the CID
+	absent  bool // the child has a NIC, and no agent that the host can reach; all other fields are zero
 	// sandboxed is true if socket is in the launcher's sandbox. handle then leads to it, while the launcher runs.
 	sandboxed bool
 	handle    *os.File
@@ -86,7 +87,7 @@ func ParseAgent(text string) (Agent, error) {
 func (a Agent) String() string { return a.address.String() }
 
 // isVhost reports whether the host dials the child by the vsock of an ordinary kernel.
-func (a Agent) isVhost() bool { return a.socket == "" && !a.address.Multikernel() }
+func (a Agent) isVhost() bool { return !a.absent && a.socket == "" && !a.address.Multikernel() }
 
 // inNamespace runs f where the child's vsock is. The rules of [netns.Namespace.Do] hold for f.
 func (a Agent) inNamespace(f func() error) error {
@@ -104,7 +105,7 @@ func (a Agent) CheckFree(ctx context.Context) error {
 	if a.socket != "" && !a.sandboxed {
 		return a.removeStaleSocket()
 	}
-	if a.namespace != nil || a.random || a.sandboxed {
+	if a.namespace != nil || a.random || a.sandboxed || a.absent {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTime)

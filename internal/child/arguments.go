@@ -41,13 +41,12 @@ func newTemplate(args []string) (template, error) {
 			t.files = append(t.files, markedFile{mark: mark, text: text})
 		}
 	}
-	if !t.has(launchers.CmdlineMark) {
-		return template{}, errors.New("the launcher has no {cmdline}, so the child would get no token\n" +
-			"  -> put it into the kernel command line, for example: -append 'console=ttyS0 {cmdline}'\n" +
-			"  -> if that stands in a file, name the file like this: --config-file {file:vm.json}")
-	}
 	return t, nil
 }
+
+var errNoCmdline = errors.New("the launcher has no {cmdline}, so the child would get no token\n" +
+	"  -> put it into the kernel command line, for example: -append 'console=ttyS0 {cmdline}'\n" +
+	"  -> if that stands in a file, name the file like this: --config-file {file:vm.json}")
 
 func readSmallFile(path string) (string, error) {
 	file, err := os.Open(path)
@@ -77,12 +76,13 @@ func (t template) has(mark string) bool {
 	return !slices.Equal(t.args, without.args) || !slices.Equal(t.files, without.files)
 }
 
-// with returns the template with a value in place of a mark. It leaves ${cid} and ${vhostfd} alone,
+// with returns the template with a value in place of a mark. It leaves ${cid}, ${vhostfd} and ${tap} alone,
 // because a launcher may be a shell script with such variables.
 func (t template) with(mark, value string) template {
 	replacer := strings.NewReplacer(
 		"$"+launchers.CIDMark, "$"+launchers.CIDMark,
 		"$"+launchers.VhostMark, "$"+launchers.VhostMark,
+		"$"+launchers.TapMark, "$"+launchers.TapMark,
 		mark, value,
 	)
 	filled := template{args: []string{t.args[0]}}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -39,6 +40,8 @@ const (
 const bootHint = "\n  -> read the launcher's output and the child's console. " +
 	"If mk-agent or a module is missing, see mknetd child initrd --help"
 
+var errDeleted = errors.New("the child has lost its endpoint to a DEL, so it was stopped")
+
 // boot is one boot of the child, with its shims.
 type boot struct {
 	Config
@@ -46,6 +49,7 @@ type boot struct {
 	host         *job.Host // of the Job, or only for signals
 	jobSocket    *os.File  // leads the shims to host
 	machineEnded <-chan struct{}
+	watching     sync.WaitGroup
 
 	shim       *shim // nil between two shims
 	online     bool
@@ -63,7 +67,7 @@ type boot struct {
 
 // run starts the machine, and returns when the boot is over and the shim has ended.
 func (b *boot) run(ctx context.Context) (err error) {
-	b.machineEnded, err = b.Machine.start(ctx, b.id.cmdline)
+	b.machineEnded, err = b.Machine.start(ctx, b.id.cmdline, b.Network)
 	if err != nil {
 		return err
 	}
@@ -77,6 +81,9 @@ func (b *boot) run(ctx context.Context) (err error) {
 	if b.Job != nil {
 		defer b.Job.terminal.Close()
 	}
+	defer b.watching.Wait()
+	ctx, stopWatching := context.WithCancel(ctx)
+	defer stopWatching()
 	err = b.supervise(ctx)
 	select {
 	case <-b.host.Done():
@@ -112,6 +119,13 @@ func (b *boot) supervise(ctx context.Context) error {
 		nextShim = nil
 		b.reason = "its mk-agent has not started"
 	}
+	if b.Machine.Agent().absent {
+		b.say("has the address %s on its NIC", b.Endpoint.Address)
+		nextShim = nil
+		timeout = nil
+		slow = nil
+	}
+	deleted := b.watchDeletion(ctx)
 	done := b.host.Done()
 	var events <-chan shimStatus
 	var pauseChanged <-chan struct{}
@@ -122,6 +136,8 @@ func (b *boot) supervise(ctx context.Context) error {
 		case <-b.machineEnded:
 			b.drainShim(ctx)
 			return nil
+		case <-deleted:
+			return errDeleted
 		case <-listens:
 			listens = nil
 			nextShim = time.After(0)
@@ -258,7 +274,7 @@ func (b *boot) shimEnded(ctx context.Context) (again bool, err error) {
 	// After a DEL, a shim ends by itself or is killed.
 	ep, err := b.Client.GetEndpoint(ctx, b.Endpoint.Generation)
 	if api.CodeOf(err) == api.NotFound || ep.DeleteRequested != nil {
-		return false, errors.New("the child has lost its endpoint to a DEL, so it was stopped")
+		return false, errDeleted
 	}
 	if ended.status == shimexit.Stale || ended.status == shimexit.Gone {
 		return false, fmt.Errorf("the child has lost its endpoint, so it was stopped: %s", why)

@@ -11,6 +11,7 @@
 //     on its kernel command line (launcher.go, kerf.go), and then the shim (shim.go). If it can,
 //     a launcher's child shares a private vsock with its shim alone (vsock.go).
 //     The Job, and signals, go through each shim of the boot (job.go, signals.go).
+//     If the child has a NIC (nic.go), the shim carries no packets. Without an agent, there is no shim.
 //  4. A boot ends in this order: shim, Machine, UNBIND (run.go). On Multikernel Linux, bytes of a
 //     shim that outlives its child can crash the next kernel. If the Machine cannot clean up, the job
 //     keeps its status, and the next run removes a kernel that is left (kerf_claim.go).

@@ -12,6 +12,7 @@ import (
 
 	"mknet/internal/child/childboot"
 	"mknet/internal/child/preset"
+	"mknet/internal/link/linkconfig"
 	"mknet/internal/linux/unixfd"
 	"mknet/spec/endpoint"
 	"mknet/spec/pump"
@@ -28,10 +29,10 @@ type identity struct {
 	tokenDir *os.File
 }
 
-func newIdentity(name string, agent Agent, takesJob bool) (identity, error) {
+func newIdentity(ep endpoint.Endpoint, agent Agent, takesJob bool) (identity, error) {
 	var token pump.Token
 	_, _ = rand.Read(token[:]) // it never fails
-	id := identity{sandbox: endpoint.Sandbox{ID: name, Generation: strings.ToLower(rand.Text()[:12])}}
+	id := identity{sandbox: endpoint.Sandbox{ID: ep.ContainerID, Generation: strings.ToLower(rand.Text()[:12])}}
 
 	words := []string{
 		childboot.KeySandbox + "=" + id.sandbox.ID,
@@ -46,6 +47,12 @@ func newIdentity(name string, agent Agent, takesJob bool) (identity, error) {
 	}
 	if takesJob {
 		words = append(words, childboot.KeyJobs+"=1")
+	}
+	if ep.Mode.HasNIC() {
+		words = append(words, childboot.KeyNIC+"=1")
+	}
+	if agent.absent {
+		words = append(words, childboot.KeyLink+"="+linkconfig.Encode(linkconfig.Of(ep, endpoint.ChildLink+"0")))
 	}
 	id.cmdline = strings.Join(words, " ")
 

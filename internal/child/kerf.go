@@ -6,29 +6,26 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"os/exec"
 	"strconv"
 	"strings"
 
-	"mknet/internal/child/childboot"
 	"mknet/internal/child/launchers"
 	"mknet/internal/job/exitstatus"
 	"mknet/internal/linux/hostvsock"
+	"mknet/internal/linux/netns"
 	"mknet/internal/text/quote"
 )
 
 // KerfConfig has the user's settings for a Kerf.
 type KerfConfig struct {
-	Name    string    // of the instance
-	Args    []string  // the options of `kerf load`
-	User    string    // of the command in the initramfs; empty for the agent's default
+	Name    string   // of the instance
+	Args    []string // the options of `kerf load` and `kerf start`
+	User    string   // of the job, or of the command in the initramfs; empty for the agent's default
+	HasJob  bool
 	Output  io.Writer // gets kerf's own output
 	Console io.Writer // gets the child's console; if it is nil, only a failure shows the console's end
-
-	Share Sharing
-	// IsConfined reports whether a link of the host belongs to an endpoint with an allow list.
-	IsConfined func(link string) (bool, error)
+	Share   Sharing
 }
 
 // Kerf is a Machine on Multikernel Linux: an instance that `kerf create` has made.
@@ -38,11 +35,15 @@ type Kerf struct {
 	id         int
 	program    kerfProgram
 	agent      Agent
+	nic        string // the host's link that the endpoint borrows; empty for a child on vsock
+	hasRing    bool
 	loadArgs   []string // with {cmdline}
+	startVerb  string
+	startArgs  []string
 	consoleTo  io.Writer
 	ownConsole bool // the user has chosen the kernel's console
 	share      Sharing
-	isConfined func(link string) (bool, error)
+	warnings   []string
 
 	// These belong to one boot.
 	claim     *claim
@@ -59,7 +60,7 @@ func NewKerf(reaper *Reaper, cfg KerfConfig) (*Kerf, error) {
 			"-- --kernel=/boot/vmlinuz --initrd=child.cpio")
 	}
 	if !strings.HasPrefix(cfg.Args[0], "-") {
-		return nil, fmt.Errorf("%q: with --kerf, give only the options of kerf load after --", cfg.Args[0])
+		return nil, fmt.Errorf("%q: with --kerf, give only the options of kerf load and kerf start after --", cfg.Args[0])
 	}
 	if _, err := exec.LookPath("kerf"); err != nil {
 		return nil, fmt.Errorf("--kerf: %w", err)
@@ -67,18 +68,10 @@ func NewKerf(reaper *Reaper, cfg KerfConfig) (*Kerf, error) {
 	k := &Kerf{
 		instance:   instance(cfg.Name),
 		program:    kerfProgram{reaper: reaper, instance: instance(cfg.Name), output: cfg.Output},
-		loadArgs:   launchers.WithKerfCmdline(cfg.Args),
 		consoleTo:  cfg.Console,
 		ownConsole: launchers.HasKerfConsole(cfg.Args),
 		share:      cfg.Share,
-		isConfined: cfg.IsConfined,
 		stopWatch:  func() {},
-	}
-	if cfg.User != "" {
-		k.loadArgs = launchers.WithKerfParameter(k.loadArgs, childboot.KeyUser+"="+cfg.User)
-	}
-	if _, err := os.Stat(mkttyDevice); err == nil && !k.ownConsole {
-		k.loadArgs = launchers.WithKerfParameter(k.loadArgs, mkttyParameter+" "+onlyErrors)
 	}
 	id, err := k.instance.read("id")
 	if errors.Is(err, fs.ErrNotExist) {
@@ -97,27 +90,61 @@ func NewKerf(reaper *Reaper, cfg KerfConfig) (*Kerf, error) {
 		return nil, err
 	}
 	k.agent, err = ParseAgent("vsock://" + id + "?transport=multikernel")
-	return k, err
+	if err != nil {
+		return nil, err
+	}
+	return k, k.prepare(cfg)
+}
+
+// prepare chooses the child's link, its session and kerf's options, from facts of the host.
+func (k *Kerf) prepare(cfg KerfConfig) error {
+	requests, err := readRequests(overlaysDir)
+	if err != nil {
+		return err
+	}
+	if !cfg.Share.Network {
+		k.nic, err = k.findNIC(requests, cfg.Args)
+		if err != nil {
+			return err
+		}
+	}
+	own, found := requests[k.instance]
+	k.hasRing, err = k.program.hasRing(own, found)
+	if err != nil {
+		return err
+	}
+	hasAgent, err := findAgent(cfg)
+	if err != nil {
+		return err
+	}
+	if err := k.chooseSession(cfg, hasAgent); err != nil {
+		return err
+	}
+	help, err := k.program.readHelp()
+	if err != nil {
+		return err
+	}
+	return k.setOptions(cfg, help)
 }
 
 func (k *Kerf) check(cmdline string) ([]string, error) {
 	warnings, err := launchers.KerfLoad(k.loadArgs).Check(cmdline)
-	if err != nil {
-		return nil, err
-	}
-	if !k.share.Network {
-		if err := k.checkNICs(); err != nil {
-			return nil, err
-		}
-	}
-	if !k.share.Vsock { // this transport has no private namespaces
+	if err == nil && k.hasRing && !k.share.Vsock { // this transport has no private namespaces
 		err = checkListeners(hostvsock.Listeners, "run the child in a VM")
 	}
-	return warnings, err
+	return append(warnings, k.warnings...), err
 }
 
 // Agent is part of Machine.
 func (k *Kerf) Agent() Agent { return k.agent }
+
+// Link is part of Machine.
+func (k *Kerf) Link() Link {
+	if k.nic == "" {
+		return VsockLink
+	}
+	return borrowedLink(k.nic)
+}
 
 // hasLeftover reports whether the instance has a kernel that an earlier run has left. Any other kernel is an error.
 func (k *Kerf) hasLeftover() (bool, error) {
@@ -137,7 +164,7 @@ func (k *Kerf) hasLeftover() (bool, error) {
 	return false, fmt.Errorf("the instance %s has a kernel already\n  -> remove that: kerf unload %[1]s", name)
 }
 
-func (k *Kerf) start(ctx context.Context, cmdline string) (_ <-chan struct{}, err error) {
+func (k *Kerf) start(ctx context.Context, cmdline string, _ *netns.Namespace) (_ <-chan struct{}, err error) {
 	k.note = loadNote{}
 	k.loaded = false
 	k.console = nil
@@ -158,7 +185,7 @@ func (k *Kerf) start(ctx context.Context, cmdline string) (_ <-chan struct{}, er
 	if k.console.missing != nil && k.consoleTo != nil {
 		fmt.Fprintln(k.program.output, "mknetd: warning: the child's console is not shown:", k.console.missing)
 	}
-	if err := k.program.start(ctx); err != nil {
+	if err := k.program.change(ctx, k.startVerb, k.startArgs...); err != nil {
 		return nil, err
 	}
 	return k.watch(), nil
@@ -226,7 +253,7 @@ func (k *Kerf) output(ctx context.Context) (lastWords string, err error) {
 	case k.console.missing != nil:
 		lastWords = fmt.Sprint("\nThe child's console is not shown: ", k.console.missing)
 	case k.ownConsole:
-		lastWords = "\nThe child's console is shown only with " + mkttyParameter + " on its command line."
+		lastWords = "\nThe child's console is shown only if it is kerf's default console."
 	}
 	return lastWords, err
 }
@@ -280,7 +307,7 @@ func (k *Kerf) hasOurKernel() bool {
 func (k *Kerf) removeKernel(ctx context.Context) error {
 	waitAtMost(stopTimeout, k.instance.isStarting) // kerf kills only an active instance
 	var errs []error
-	for _, options := range [][]string{nil, {"--force"}} {
+	for _, options := range [][]string{{"--force"}, nil} { // a plain kill asks the child, and may wait for 30 s
 		if !k.instance.runs() {
 			break
 		}

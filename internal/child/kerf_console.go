@@ -12,7 +12,6 @@ import (
 // The console of Multikernel Linux (drivers/tty/mktty.c).
 const (
 	mkttyDevice    = "/dev/mktty"
-	mkttyParameter = "console=mktty0"
 	mkttyRingBytes = 16 << 10
 	// onlyErrors lowers the console's level once the kernel has booted. The kernel warns of each send to a full
 	// message ring (kernel/multikernel/ipi.c), and the console would send that warning to the same ring.

@@ -39,15 +39,6 @@ type kerfProgram struct {
 	output   io.Writer
 }
 
-// start boots the loaded kernel. Up to kerf 0.3.0 the verb is exec. Later releases use that word to run a
-// command in the child.
-func (p kerfProgram) start(ctx context.Context) error {
-	if _, err := p.run(ctx, "start", "--help"); err != nil {
-		return p.change(ctx, "exec")
-	}
-	return p.change(ctx, "start")
-}
-
 // loadedCmdline returns the command line of the instance's kernel, if kerf shows one.
 func (p kerfProgram) loadedCmdline() (cmdline string, shown bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), kerfTimeout)
@@ -102,7 +93,7 @@ func (p kerfProgram) run(ctx context.Context, args ...string) (string, error) {
 	cmd := exec.Command("kerf", args...)
 	cmd.Stdout = output
 	cmd.Stderr = output
-	started, err := p.reaper.start(cmd)
+	started, err := p.start(cmd)
 	if err != nil {
 		return "", fmt.Errorf("kerf %s: %w", args[0], err)
 	}
@@ -117,4 +108,14 @@ func (p kerfProgram) run(ctx context.Context, args ...string) (string, error) {
 	}
 	text, readErr := io.ReadAll(io.NewSectionReader(output, 0, maxKerfOutputBytes))
 	return string(text), errors.Join(err, readErr)
+}
+
+// start starts kerf. `kerf start` writes the kernel command line, and so the token, into /run/kerf with the mode that
+// the umask leaves. The other verbs keep the user's umask, because a load unpacks an image with it.
+func (p kerfProgram) start(cmd *exec.Cmd) (*process, error) {
+	if cmd.Args[1] == "start" {
+		old := unix.Umask(0o077)
+		defer unix.Umask(old)
+	}
+	return p.reaper.start(cmd)
 }

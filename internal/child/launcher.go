@@ -51,6 +51,7 @@ type Launcher struct {
 	template    template
 	jailOptions *launchers.Jail // nil unless the jailer needs a private file
 	share       Sharing
+	link        Link
 	network     *netns.Namespace // of the launcher; nil for the host's or a sandbox's
 	vsockHint   string           // empty unless the child is on the host's vsock without the user's consent
 	stdout      *os.File         // nil with a job
@@ -79,7 +80,11 @@ func NewLauncher(reaper *Reaper, cfg LauncherConfig) (*Launcher, error) {
 	if err != nil {
 		return nil, err
 	}
-	agent, err := chooseAgent(cfg.Agent, t)
+	link, err := chooseLink(cfg, t)
+	if err != nil {
+		return nil, err
+	}
+	agent, err := chooseAgent(cfg, t)
 	if err != nil {
 		return nil, err
 	}
@@ -88,9 +93,13 @@ func NewLauncher(reaper *Reaper, cfg LauncherConfig) (*Launcher, error) {
 			return nil, err
 		}
 	}
-	t, warnings, err := addServers(t, cfg)
+	t.args = t.command().WithoutTapScripts()
+	t, warnings, err := addServers(t.with(launchers.TapMark, tapName), cfg)
 	if err != nil {
 		return nil, err
+	}
+	if agent.absent && t.has(launchers.CmdlineMark) {
+		warnings = append(warnings, "the child has no vsock, so "+withoutSession)
 	}
 	for _, mark := range []string{preset.KernelMark, preset.InitrdMark} {
 		if t.has(mark) && cfg.BootFiles[mark] == nil {
@@ -107,6 +116,7 @@ func NewLauncher(reaper *Reaper, cfg LauncherConfig) (*Launcher, error) {
 		agent:     agent,
 		template:  t.with(launchers.CIDMark, agent.cid),
 		share:     cfg.Share,
+		link:      link,
 		job:       cfg.Job,
 		sandbox:   cfg.Sandbox,
 		bootFiles: cfg.BootFiles,
@@ -128,8 +138,25 @@ func NewLauncher(reaper *Reaper, cfg LauncherConfig) (*Launcher, error) {
 	return l, nil
 }
 
-func chooseAgent(url string, t template) (Agent, error) {
+func chooseLink(cfg LauncherConfig, t template) (Link, error) {
 	switch {
+	case !t.has(launchers.TapMark):
+		return VsockLink, nil
+	case cfg.Share.Network || cfg.Sandbox != nil:
+		return Link{}, errors.New("{tap} exists only in the namespace of the child's endpoint, " +
+			"so leave out --share-network and --strict")
+	}
+	return tapLink, nil
+}
+
+func chooseAgent(cfg LauncherConfig, t template) (Agent, error) {
+	url := cfg.Agent
+	namesVsock := url != "" || t.has(launchers.CIDMark) || t.has(preset.VsockMark) || t.command().HasVsock()
+	switch {
+	case t.has(launchers.TapMark) && !namesVsock && cfg.Job == nil:
+		return Agent{absent: true}, nil
+	case !t.has(launchers.CmdlineMark):
+		return Agent{}, errNoCmdline
 	case t.has(preset.VsockMark) && url != "":
 		return Agent{}, fmt.Errorf("give --agent or %s, not both", preset.VsockMark)
 	case t.has(preset.VsockMark):
@@ -160,6 +187,9 @@ func (l *Launcher) check(cmdline string) ([]string, error) {
 // Agent is part of Machine.
 func (l *Launcher) Agent() Agent { return l.agent }
 
+// Link is part of Machine.
+func (l *Launcher) Link() Link { return l.link }
+
 // fill returns the command for one boot, without marks. The launcher must inherit files.
 func (l *Launcher) fill(cmdline string, files *privateFiles) (args []string, err error) {
 	t, err := l.withVhost(files)
@@ -184,7 +214,10 @@ func (l *Launcher) fill(cmdline string, files *privateFiles) (args []string, err
 }
 
 // start must run on the main thread, because the launcher is killed when the calling thread ends.
-func (l *Launcher) start(_ context.Context, cmdline string) (<-chan struct{}, error) {
+func (l *Launcher) start(_ context.Context, cmdline string, ofEndpoint *netns.Namespace) (<-chan struct{}, error) {
+	if l.link == tapLink { // the host drops the namespace's own packets, and its loopback is down
+		l.network = ofEndpoint
+	}
 	var files privateFiles
 	if l.sandbox != nil {
 		files.first = firstInherited

@@ -11,6 +11,7 @@ import (
 	"mknet/internal/job"
 	"mknet/internal/job/exitstatus"
 	"mknet/internal/job/shutdown"
+	"mknet/internal/linux/netns"
 	"mknet/internal/sandbox"
 	"mknet/internal/text/quote"
 	"mknet/spec/api"
@@ -22,10 +23,12 @@ import (
 type Machine interface {
 	// Agent is the address at which the host reaches the child.
 	Agent() Agent
+	// Link is the kind of endpoint that the child needs.
+	Link() Link
 	// check looks for faults of a boot with such words on the kernel command line.
 	check(cmdline string) (warnings []string, err error)
 	// start boots with these words on the kernel command line. The channel is closed when the machine ends.
-	start(ctx context.Context, cmdline string) (ended <-chan struct{}, err error)
+	start(ctx context.Context, cmdline string, ofEndpoint *netns.Namespace) (ended <-chan struct{}, err error)
 	// result returns an exit status and a sentence for a machine that has ended by itself.
 	result() (status int, text string)
 	// stop ends the machine, also after a failed start. If poweringOff, it first waits a moment.
@@ -37,6 +40,7 @@ type Machine interface {
 // Config describes a child whose endpoint exists.
 type Config struct {
 	Endpoint endpoint.Endpoint // its container ID is the child's name
+	Network  *netns.Namespace  // of the Endpoint
 	Machine  Machine
 	Reaper   *Reaper
 	Client   *client.Client
@@ -65,8 +69,8 @@ func (c Config) say(format string, args ...any) {
 var errRebooted = errors.New("the child has rebooted")
 
 // Run boots the child, and returns when it has ended. The status is that of the child's command if
-// the agent reports one, else that of a signal or of the Machine. It is 0 only if the agent has ended
-// in order. Call Run on a locked thread that outlives it, such as the main thread.
+// the agent reports one, else that of a signal or of the Machine. If the host can reach an agent, the status
+// is 0 only if that has ended in order. Call Run on a locked thread that outlives it, such as the main thread.
 func Run(cfg Config) (status int, err error) {
 	if err := FollowFront(); err != nil {
 		return 0, err
@@ -83,11 +87,17 @@ func Run(cfg Config) (status int, err error) {
 
 // runBoot ends with ctx, if the power is cut.
 func runBoot(ctx context.Context, cfg Config) (int, error) {
-	id, err := newIdentity(cfg.Endpoint.ContainerID, cfg.Machine.Agent(), cfg.Job != nil)
+	id, err := newIdentity(cfg.Endpoint, cfg.Machine.Agent(), cfg.Job != nil)
 	if err != nil {
 		return 0, err
 	}
 	defer id.tokenDir.Close()
+	hasAgent := !cfg.Machine.Agent().absent
+	if !hasAgent { // the command line now has the endpoint's settings
+		if _, err := cfg.Machine.check(id.cmdline); err != nil {
+			return 0, err
+		}
+	}
 	cfg.Shutdown = cmp.Or(cfg.Shutdown, new(shutdown.Request))
 	b := &boot{Config: cfg, id: id}
 	if cfg.Job != nil {
@@ -96,7 +106,9 @@ func runBoot(ctx context.Context, cfg Config) (int, error) {
 		b.host = job.NewHost(job.Config{})
 		defer b.host.Close()
 	}
-	cfg.Signals.host.Store(b.host)
+	if hasAgent {
+		cfg.Signals.host.Store(b.host)
+	}
 
 	err = b.run(ctx)
 	cfg.Signals.host.Store(nil)
@@ -198,6 +210,9 @@ func (b *boot) outcome(cut, err error, lastWords string) (int, error) {
 		status, text = b.Machine.result()
 	}
 	switch {
+	case b.Machine.Agent().absent:
+		b.say("has stopped: %s", text)
+		return status, nil
 	case !b.wasOnline:
 		return 0, withLastWords(fmt.Errorf("%s, and the child was never online%s", text, bootHint), lastWords)
 	case b.Job != nil:

@@ -72,6 +72,9 @@ func startShim(cfg Config, id identity, jobSocket *os.File) (*shim, error) {
 	if cfg.Job != nil {
 		cmd.Args = append(cmd.Args, "--require-job")
 	}
+	if cfg.Endpoint.Mode.HasNIC() {
+		cmd.Args = append(cmd.Args, "--job-only")
+	}
 	cmd.Env = append(os.Environ(), fmt.Sprint(job.SocketVariable, "=", shimJobFD))
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Setpgid:   true,            // the job needs it also after Ctrl-C

@@ -44,7 +44,7 @@ func (l *Launcher) isolate() error {
 	case !l.agent.isVhost() || l.share.Vsock:
 	case !hostvsock.CanBePrivate():
 		l.vsockHint = "use Linux 7.0 or newer, or vhost-device-vsock"
-	case !marked && !needsNetwork:
+	case !marked && (!needsNetwork || l.link == tapLink):
 		l.vsockHint = "add vhostfd={vhostfd} to QEMU's vhost-vsock device"
 	default:
 		l.agent.namespace, err = netns.NewPrivateVsock()

@@ -54,6 +54,9 @@ type Config struct {
 	// spec/runtime.md. With RequireJob, an agent that is too old is an error.
 	JobSocket  net.Conn
 	RequireJob bool
+	// JobOnly is for an endpoint of the mode tap or netdev, which Endpoint must name by its Generation. The sessions
+	// carry no packets, and Run sends no BIND. The child's kernel command line needs mk-agent.nic=1.
+	JobOnly bool
 
 	// OnStatus gets the status if State or the reason in Offline changes, and before Run returns. It is not
 	// called if Run refuses the Config or the token file. Calls do not overlap. Run waits for each,
@@ -93,6 +96,8 @@ func (c *Config) check() (carrier.Config, error) {
 		return none, exitcode.Usagef("Endpoint: set its Generation, its Attachment or its NetnsPath")
 	case c.Nonce != "" && c.Endpoint.Generation.IsZero():
 		return none, exitcode.Usagef("Nonce needs Endpoint.Generation")
+	case c.JobOnly && (c.Endpoint.Generation.IsZero() || c.Nonce != "" || c.ChildLink != endpoint.ChildLink+"0"):
+		return none, exitcode.Usagef("a shim for only a job needs the endpoint generation, and takes no nonce or child link")
 	case !childLink.MatchString(c.ChildLink):
 		return none, exitcode.Usagef("child link %q: must be %q and a number below 1000", c.ChildLink, endpoint.ChildLink)
 	case c.Keepalive < pump.MinKeepalive || c.Keepalive > pump.MaxKeepalive || c.Keepalive%time.Millisecond != 0:

@@ -27,8 +27,6 @@ const (
 	cniTimeout = 2 * time.Minute
 )
 
-const childMode = endpoint.Multikernel
-
 type object = map[string]any
 
 // attachment is a namespace that the check attaches through mk-cni, as a runtime does.
@@ -45,7 +43,7 @@ type attachment struct {
 }
 
 // newAttachment makes an empty namespace. The cleanup deletes it.
-func (c *checker) newAttachment(name string, podAccess endpoint.Access) (*attachment, error) {
+func (c *checker) newAttachment(name string, link child.Link, podAccess endpoint.Access) (*attachment, error) {
 	ns, err := child.NewNamespace()
 	if err != nil {
 		return nil, err
@@ -61,7 +59,7 @@ func (c *checker) newAttachment(name string, podAccess endpoint.Access) (*attach
 			"cniVersion": "1.0.0",
 			"name":       network,
 			"type":       "mk-cni",
-			"mode":       childMode,
+			"mode":       link.Mode,
 			"socket":     c.Socket,
 			"podAccess":  podAccess,
 			"policy": object{
@@ -73,6 +71,9 @@ func (c *checker) newAttachment(name string, podAccess endpoint.Access) (*attach
 		messages: c.log,
 		name:     name,
 		ns:       ns,
+	}
+	if link.Device != "" {
+		a.config["device"] = link.Device
 	}
 	c.attachments = append(c.attachments, a)
 	c.inventory.noteEmpty(a)

@@ -66,6 +66,7 @@ func (c *checker) startChild(ctx context.Context, ep endpoint.Endpoint) error {
 	c.child = b
 	cfg := child.Config{
 		Endpoint:      ep,
+		Network:       c.first.ns.Namespace,
 		Machine:       machine,
 		Reaper:        reaper,
 		Client:        c.Client,

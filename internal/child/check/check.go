@@ -29,10 +29,11 @@ import (
 // Config describes a check.
 type Config struct {
 	Client   *client.Client
-	Socket   string   // mknetd's
-	CNI      string   // path of mk-cni
-	Shim     string   // path of mk-shim
-	Launcher []string // its command, for the report
+	Socket   string     // mknetd's
+	CNI      string     // path of mk-cni
+	Shim     string     // path of mk-shim
+	Launcher []string   // its command, for the report
+	Link     child.Link // of each machine
 	// NewMachine prepares one boot with the job ProbeArgs. The machine's own messages go to the writer.
 	NewMachine func(context.Context, *child.Reaper, io.Writer) (child.Machine, *job.Command, error)
 
@@ -75,7 +76,8 @@ func Run(ctx context.Context, cfg Config) (Result, error) {
 	c.result.Versions = map[string]string{}
 	c.log.header(cfg.Launcher)
 	c.findVersions(ctx)
-	for _, s := range steps {
+	chosen := c.chooseSteps()
+	for _, s := range chosen {
 		verdict := c.play(ctx, s)
 		c.result.Steps = append(c.result.Steps, verdict)
 		c.log.verdict(verdict)
@@ -85,7 +87,7 @@ func Run(ctx context.Context, cfg Config) (Result, error) {
 	}
 	_ = c.log.begin("cleanup") // close reports that error
 	err := c.cleanUp(context.WithoutCancel(ctx))
-	c.result.Passed = err == nil && c.result.count(Passed) == len(steps)
+	c.result.Passed = err == nil && c.result.count(Passed) == len(chosen)
 	c.log.summary(c.result, err)
 	err = errors.Join(err, c.log.close())
 	if err != nil {

@@ -32,8 +32,11 @@ func (c *checker) compareKernels(context.Context) error {
 	return nil
 }
 
-// binding returns the binding of the running child, which has a shim.
+// binding returns the binding of the running child, which has a shim. For a child with a NIC, it is empty.
 func (c *checker) binding(ctx context.Context) (*endpoint.Binding, error) {
+	if c.Link.Mode.HasNIC() {
+		return &endpoint.Binding{Shim: &endpoint.Process{}}, nil
+	}
 	ep, err := c.Client.GetEndpoint(ctx, c.child.endpoint.Generation)
 	if err != nil {
 		return nil, err

@@ -5,12 +5,15 @@ import (
 	"errors"
 	"fmt"
 
+	"mknet/internal/child"
 	"mknet/spec/endpoint"
 )
 
 // attach makes a new namespace, and calls ADD for it.
-func (c *checker) attach(ctx context.Context, name string, podAccess endpoint.Access) (*attachment, error) {
-	a, err := c.newAttachment(name, podAccess)
+func (c *checker) attach(
+	ctx context.Context, name string, link child.Link, podAccess endpoint.Access,
+) (*attachment, error) {
+	a, err := c.newAttachment(name, link, podAccess)
 	if err != nil {
 		return nil, err
 	}
@@ -21,7 +24,7 @@ func (c *checker) attach(ctx context.Context, name string, podAccess endpoint.Ac
 }
 
 func (c *checker) addFirst(ctx context.Context) (err error) {
-	c.first, err = c.attach(ctx, NewName(), endpoint.Deny)
+	c.first, err = c.attach(ctx, NewName(), c.Link, endpoint.Deny)
 	if err != nil {
 		return err
 	}
@@ -32,7 +35,7 @@ func (c *checker) addFirst(ctx context.Context) (err error) {
 func (c *checker) checkFirst(ctx context.Context) error { return c.first.check(ctx) }
 
 func (c *checker) addSecond(ctx context.Context) (err error) {
-	c.second, err = c.attach(ctx, NewName(), endpoint.Deny)
+	c.second, err = c.attach(ctx, NewName(), child.VsockLink, endpoint.Deny)
 	if err != nil {
 		return err
 	}
@@ -68,11 +71,11 @@ func (c *checker) beginSecondRound(ctx context.Context) (err error) {
 			err = errors.Join(err, c.deleteAll(ctx))
 		}
 	}()
-	c.first, err = c.attach(ctx, c.first.name, endpoint.Allow)
+	c.first, err = c.attach(ctx, c.first.name, c.Link, endpoint.Allow)
 	if err != nil {
 		return err
 	}
-	c.second, err = c.attach(ctx, NewName(), endpoint.Allow)
+	c.second, err = c.attach(ctx, NewName(), child.VsockLink, endpoint.Allow)
 	if err != nil {
 		return err
 	}

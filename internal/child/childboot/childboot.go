@@ -5,6 +5,8 @@
 // Users keep archives and scripts across releases, so never change a value here.
 package childboot
 
+import "strings"
+
 // Keys of the kernel command line.
 const (
 	KeySandbox    = "mknet.sandbox"    // sandbox ID
@@ -21,10 +23,22 @@ const (
 	KeyKnock = "mk-agent.knock"
 	// KeyCryptoTests=1 makes the agent undo cryptomgr.notests when it has reached the root file system.
 	KeyCryptoTests = "mk-agent.crypto-tests"
+	// KeyNIC=1 makes the agent configure the child's NIC in place of mkn0. Its sessions then carry no packets.
+	KeyNIC = "mk-agent.nic"
+	// KeyLink has the settings of that NIC if no shim will come, see package linkconfig.
+	KeyLink = "mk-agent.link"
+	// KeyMultikernel=1 says that root in this child controls the host. The multikernel transport implies it.
+	KeyMultikernel = "mk-agent.multikernel"
 )
 
 // MultikernelUser is the default of KeyUser on Multikernel Linux, where root in a child controls the host.
 const MultikernelUser = "65534:65534"
+
+// IsRoot reports whether a value of KeyUser names root.
+func IsRoot(user string) bool {
+	name, _, _ := strings.Cut(user, ":")
+	return name == "root" || name == "0"
+}
 
 // Paths in the archive. They have a directory of their own, because /sbin and /lib are symbolic
 // links in some images and directories in others.

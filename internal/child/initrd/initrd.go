@@ -35,7 +35,7 @@ type Options struct {
 	Kernel    string   // a release or a directory of modules; empty for the running kernel
 	Modules   []string // names or files, in addition to TUN and vsock
 	NoModules bool
-	// OnlyVhostPCI leaves out the drivers for virtio-mmio and the virtio console, because the machine has neither.
+	// OnlyVhostPCI leaves out the drivers for virtio-mmio, the virtio console and a NIC, because the machine has none.
 	OnlyVhostPCI bool
 
 	// Output is the file that gets the archive, or nil. An added directory may contain it.

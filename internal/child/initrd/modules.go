@@ -14,6 +14,7 @@ const (
 	virtioMMIO           = "virtio_mmio"
 	// virtioConsole drives hvc0, Cloud Hypervisor's console. Without it, a command's output is lost.
 	virtioConsole = "virtio_console"
+	virtioNIC     = "virtio_net"
 )
 
 // installModules begins the hint for a missing module. Ubuntu splits the modules of a kernel into two packages.
@@ -39,7 +40,8 @@ func (a *Archive) addModules() error {
 		return err
 	}
 	if a.options.OnlyVhostPCI {
-		names = slices.DeleteFunc(names, func(name string) bool { return name == virtioMMIO || name == virtioConsole })
+		unused := []string{virtioMMIO, virtioConsole, virtioNIC}
+		names = slices.DeleteFunc(names, func(name string) bool { return slices.Contains(unused, name) })
 	}
 	return a.putModules(k, names, 1)
 }
@@ -90,7 +92,7 @@ func chooseModules(k *kernel, extra []string) ([]string, error) {
 	}
 	names = append(names, named...)
 	if k.has(virtioConsole) || (slices.Contains(names, virtioTransport) && k.has(virtioTransport)) {
-		names = append([]string{"virtio_pci", virtioMMIO, virtioConsole}, names...)
+		names = append([]string{"virtio_pci", virtioMMIO, virtioConsole, virtioNIC}, names...)
 	}
 	names = slices.DeleteFunc(names, func(name string) bool { return !k.has(name) })
 	if !slices.ContainsFunc(names, isTransport) {

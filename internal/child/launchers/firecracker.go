@@ -14,7 +14,11 @@ type firecrackerConfig struct {
 	Boot struct {
 		Args string `json:"boot_args"`
 	} `json:"boot-source"`
-	NICs []json.RawMessage `json:"network-interfaces"`
+	NICs []firecrackerNIC `json:"network-interfaces"`
+}
+
+type firecrackerNIC struct {
+	Device string `json:"host_dev_name"`
 }
 
 func parseFirecrackerConfig(text string) (config firecrackerConfig) {

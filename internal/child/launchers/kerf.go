@@ -12,16 +12,30 @@ func KerfLoad(options []string) Command {
 	return Command{program: kerf, args: slices.Concat([]string{"kerf"}, options)}
 }
 
-// kerfCmdlineOption matches the option --cmdline of `kerf load`, up to its value.
-var kerfCmdlineOption = lazyre.New(`^(--cmdline(=|$)|-v*c)`)
+// These match the options --cmdline and --initrd of `kerf load`, up to their values.
+var (
+	kerfCmdlineOption = lazyre.New(`^(--cmdline(=|$)|-v*c)`)
+	kerfInitrdOption  = lazyre.New(`^(--initrd(=|$)|-v*i)`)
+)
 
 // kerfCmdline returns the index of the word with the kernel command line, or -1, and its offset in that word.
-func kerfCmdline(args []string) (at, start int) {
+func kerfCmdline(args []string) (at, start int) { return kerfValue(args, kerfCmdlineOption) }
+
+// KerfInitrd returns the initramfs in the options of `kerf load`, or "".
+func KerfInitrd(options []string) string {
+	at, start := kerfValue(options, kerfInitrdOption)
+	if at < 0 {
+		return ""
+	}
+	return options[at][start:]
+}
+
+func kerfValue(args []string, pattern lazyre.Regexp) (at, start int) {
 	for i, arg := range slices.Backward(args) { // kerf takes the last one
-		option := kerfCmdlineOption().FindString(arg)
+		option := pattern().FindString(arg)
 		switch {
 		case option == "":
-		case option != arg || option == "--cmdline=":
+		case option != arg || strings.HasSuffix(option, "="):
 			return i, len(option)
 		case i+1 < len(args):
 			return i + 1, 0
@@ -50,10 +64,19 @@ func WithKerfParameter(options []string, word string) []string {
 	return options
 }
 
-// HasKerfConsole reports whether the options of `kerf load` choose the kernel's console.
+// HasKerfCommand reports whether the kernel command line in the options has a "--", and so a command for init.
+func HasKerfCommand(options []string) bool {
+	line, _ := KerfLoad(options).cmdline()
+	return slices.Contains(kernelWord().FindAllString(line, -1), "--")
+}
+
+// HasKerfConsole reports whether kerf's options choose the kernel's console.
 func HasKerfConsole(options []string) bool {
 	load := KerfLoad(options)
 	line, _ := load.cmdline()
+	for _, appended := range load.options("append") {
+		line += " " + appended.value
+	}
 	parameters, _ := splitAtDashes(kernelWord().FindAllString(line, -1))
 	isConsole := func(word string) bool { return strings.HasPrefix(word, "console=") }
 	return len(load.options("console")) > 0 || slices.ContainsFunc(parameters, isConsole)
@@ -65,11 +88,4 @@ func isVirtioNIC(o option) bool {
 		kind, _, _ := strings.Cut(device, ":")
 		return strings.TrimSpace(kind) == "net"
 	})
-}
-
-// IsKerfLink reports whether a link is the host's end of a virtio NIC of an instance. The kernel names
-// it mk-NAME-INDEX, with the first 9 bytes of the name (netdev_name in kerf's xdp/__init__.py).
-func IsKerfLink(link, instance string) bool {
-	index, found := strings.CutPrefix(link, "mk-"+instance[:min(len(instance), 9)]+"-")
-	return found && index != "" && strings.Trim(index, "0123456789") == ""
 }

@@ -1,7 +1,6 @@
 package launchers
 
 import (
-	"slices"
 	"strings"
 	"testing"
 )
@@ -232,19 +231,6 @@ func TestHasKerfConsole(t *testing.T) {
 	} {
 		if got := HasKerfConsole(strings.Split(given, "|")); got != want {
 			t.Errorf("%s gives %t, want %t", given, got, want)
-		}
-	}
-}
-
-func TestIsKerfLink(t *testing.T) {
-	links := []string{"mk-web-0", "mk-web-12", "mk-web-2-0", "mk-web-", "mk-webserver-0", "eth0"}
-	for instance, want := range map[string][]string{
-		"web":           {"mk-web-0", "mk-web-12"},
-		"webserver-one": {"mk-webserver-0"},
-	} {
-		got := slices.DeleteFunc(slices.Clone(links), func(link string) bool { return !IsKerfLink(link, instance) })
-		if !slices.Equal(got, want) {
-			t.Errorf("%s has the links %q, want %q", instance, got, want)
 		}
 	}
 }

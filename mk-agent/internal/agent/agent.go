@@ -32,6 +32,8 @@ const primaryLink = endpoint.ChildLink + "0"
 type Agent struct {
 	// TakesJobs lets only the first link close Plain, because a job comes on no other. Set it before the first session.
 	TakesJobs bool
+	// HasNIC makes the child's NIC the first link, in place of a TUN. Set it before the first session.
+	HasNIC bool
 
 	setDNS      func(endpoint.DNS)
 	multikernel bool
@@ -100,6 +102,10 @@ func (a *Agent) Configure(_ context.Context, cfg pump.LinkConfig) (pump.Ack, err
 	if a.multikernel && !cfg.Sealed {
 		return pump.Ack{}, errors.New("the multikernel transport can lose messages, so the session must be sealed: run mk-shim with --sealed")
 	}
+	return a.configure(cfg)
+}
+
+func (a *Agent) configure(cfg pump.LinkConfig) (pump.Ack, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	at := a.links[cfg.Link]
@@ -143,7 +149,7 @@ func (a *Agent) configureLocked(at *attachment, cfg pump.LinkConfig) (link.Repai
 		a.dropLocked(at)
 	}
 	if at.dev == nil {
-		dev, err := link.Open(cfg.Link, a.log)
+		dev, err := a.open(cfg.Link)
 		if err != nil {
 			return link.Repairs{}, err
 		}
@@ -169,6 +175,13 @@ func (a *Agent) configureLocked(at *attachment, cfg pump.LinkConfig) (link.Repai
 	return link.Repairs{Changes: append(changes, more...), NoIPv6: noIPv6}, nil
 }
 
+func (a *Agent) open(name string) (*link.Device, error) {
+	if a.HasNIC && name == primaryLink {
+		return link.OpenNIC()
+	}
+	return link.Open(name, a.log)
+}
+
 func (a *Agent) dropLocked(at *attachment) {
 	if err := at.dev.Close(); err != nil {
 		a.log.Warn("close device", "link", at.dev.Name, "err", err)
@@ -179,16 +192,12 @@ func (a *Agent) dropLocked(at *attachment) {
 
 // Run is part of session.Handler.
 func (a *Agent) Run(ctx context.Context, s *session.Session) error {
-	at, dev := a.begin(s)
+	at, dev := a.begin(s.Config, s.Version < pump.VersionJob)
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(a.exited, func() { cancel(context.Cause(a.exited)) })
 	defer stop()
-	cfg := s.Config
-	if s.Ack.NoIPv6 != "" {
-		cfg.Address6 = netip.Prefix{}
-	}
 	var repairs sync.WaitGroup
-	repairs.Go(func() { cancel(a.keepLink(ctx, at, dev, cfg)) })
+	repairs.Go(func() { cancel(a.keepLink(ctx, at, dev, inForce(s.Config, s.Ack))) })
 	s.Idle = idle.NewLink(idle.AgentRest)
 	s.Idle.Busy = priority.Raise
 	err := s.Carry(ctx, dev.Queue, transport.MessageBytes(a.multikernel), at.counters)
@@ -198,15 +207,23 @@ func (a *Agent) Run(ctx context.Context, s *session.Session) error {
 	return err
 }
 
-func (a *Agent) begin(s *session.Session) (*attachment, *link.Device) {
-	cfg := s.Config
+// inForce returns cfg without an IPv6 address that the child could not set.
+func inForce(cfg pump.LinkConfig, ack pump.Ack) pump.LinkConfig {
+	if ack.NoIPv6 != "" {
+		cfg.Address6 = netip.Prefix{}
+	}
+	return cfg
+}
+
+// begin marks a configured link as running. isPlain says that no job can come over it.
+func (a *Agent) begin(cfg pump.LinkConfig, isPlain bool) (*attachment, *link.Device) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !a.gateway.IsValid() {
 		a.gateway = cfg.Gateway
 		close(a.online)
 	}
-	if s.Version < pump.VersionJob && (cfg.Link == primaryLink || !a.TakesJobs) {
+	if isPlain && (cfg.Link == primaryLink || !a.TakesJobs) {
 		a.closePlain.Do(func() { close(a.plain) })
 	}
 	at := a.links[cfg.Link]

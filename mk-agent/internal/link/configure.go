@@ -72,6 +72,9 @@ func (d *Device) apply(cfg pump.LinkConfig, steps ...func(netlink.Link, pump.Lin
 // ensureNoIPv6 keeps the kernel from giving the device an IPv6 address of its own. The address
 // generation mode works without /proc too.
 func (d *Device) ensureNoIPv6(l netlink.Link, cfg pump.LinkConfig) (string, error) {
+	if d.isNIC && cfg.Address6.IsValid() { // neighbour discovery needs a link-local address
+		return "", nil
+	}
 	if err := d.handle.LinkSetIP6AddrGenMode(l, noAddrGen); err != nil && !errors.Is(err, unix.EAFNOSUPPORT) && !errors.Is(err, unix.EOPNOTSUPP) && !errors.Is(err, unix.EINVAL) {
 		return "", fmt.Errorf("turn IPv6 address generation off: %w", err)
 	}
@@ -141,6 +144,9 @@ func (d *Device) ensureAddress(l netlink.Link, cfg pump.LinkConfig) (string, err
 	}
 	want, found, removed := cfg.Address.String(), false, ""
 	for _, a := range have {
+		if d.isNIC && a.IP.IsLinkLocalUnicast() {
+			continue
+		}
 		if a.IPNet.String() == want && a.Flags&unix.IFA_F_SECONDARY == 0 {
 			found = true
 			continue

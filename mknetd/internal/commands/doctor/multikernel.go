@@ -3,13 +3,16 @@ package doctor
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/text/cure"
+	"mknet/internal/text/lazyre"
 )
 
 // multikernelDir exists only on a kernel with CONFIG_MULTIKERNEL. Other hosts reach their
@@ -42,6 +45,12 @@ func checkKerf(_ context.Context, n *Input) (found []Finding) {
 			Do:   "install kerf in root's PATH; docs/multikernel.md names its release for each kernel" + n.thenCheck(),
 		})
 	}
+	if release := kerfRelease().FindStringSubmatch(output("kerf", "--version")); isUntestedKerf(release) {
+		found = append(found, Finding{
+			What: fmt.Sprintf("kerf %s is newer than 0.%d, the last release that mknet was tested with", release[0], testedKerf),
+			Do:   "test it on an idle instance with `" + cure.AsRoot("mknetd child check NAME --kerf") + "`, or upgrade mknet",
+		})
+	}
 	if _, err := os.Stat(filepath.Join(n.Dev, "mktty")); err != nil {
 		found = append(found, Finding{
 			What: "a child of kerf has no console, so a failed boot shows no reason: " + err.Error(),
@@ -49,6 +58,20 @@ func checkKerf(_ context.Context, n *Input) (found []Finding) {
 		})
 	}
 	return found
+}
+
+// testedKerf is the minor number of the newest release of kerf that the tests have run.
+const testedKerf = 7
+
+// kerfRelease matches the number in the output of `kerf --version`, such as "kerf, version 0.7.0".
+var kerfRelease = lazyre.New(`(\d+)\.(\d+)\.\w+`)
+
+func isUntestedKerf(release []string) bool {
+	if release == nil {
+		return false
+	}
+	minor, _ := strconv.Atoi(release[2]) // it has only digits
+	return release[1] != "0" || minor > testedKerf
 }
 
 // probeMultikernel asks the kernel to give a socket that transport. With SO_ZEROCOPY, connect

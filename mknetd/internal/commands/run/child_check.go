@@ -40,7 +40,8 @@ uses QEMU as mknetd run --child does. The child needs only mk-agent of this rele
 It loses power without a shutdown, so give it no writable disk that you need.
 
 With --kerf, NAME is an idle instance from kerf create, and the arguments after -- go
-to kerf load. Without such arguments, check boots the host's kernel with a new initramfs.
+to kerf. Without such arguments, check boots the host's kernel with a new initramfs.
+If the instance has a NIC, or the launcher has {tap}, check tests that NIC.
 
 With -o json or yaml, progress goes to standard error, and the result to standard output.
 
@@ -116,6 +117,9 @@ func (o *checkOptions) start(cmd *cobra.Command, out subcmd.Output) error {
 func (o *checkOptions) read(flags *pflag.FlagSet) (err error) {
 	f := &o.child
 	f.exec.args = check.ProbeArgs
+	if f.kerf { // the probe forges packets
+		f.exec.user = "0:0"
+	}
 	f.launcher = flags.Args()
 	if flags.NArg() > 0 && flags.ArgsLenAtDash() != 0 {
 		f.name, f.launcher, err = splitChildArgs(flags.Args(), flags.ArgsLenAtDash())
@@ -165,6 +169,7 @@ func (o *checkOptions) supervise(ctx context.Context, cmd *cobra.Command, out su
 	}
 	defer launcher.close()
 	cfg.Launcher = launcher.command()
+	cfg.Link = launcher.link
 	cfg.NewMachine = launcher.newMachine
 	cfg.BootTimeout = o.child.bootTimeout
 	if o.report != "" {

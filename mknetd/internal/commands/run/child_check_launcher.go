@@ -18,8 +18,9 @@ import (
 
 // checkLauncher makes the machines of `mknetd child check`, in the way of `child run`.
 type checkLauncher struct {
-	job *childJob
-	dir string // for the files of a launcher that the user has left to us; else empty
+	job  *childJob
+	link child.Link // of each machine
+	dir  string     // for the files of a launcher that the user has left to us; else empty
 }
 
 // newCheckLauncher chooses a launcher if the user has named none, and checks it. Close it.
@@ -114,6 +115,7 @@ func (l *checkLauncher) validate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	l.link = machine.Link()
 	warnings, err := child.Check(check.NewName(), machine, true)
 	l.job.Warn(warnings...)
 	return err
@@ -140,10 +142,7 @@ func (l *checkLauncher) newMachine(
 			return nil, nil, fmt.Errorf("the launcher's sandbox: %w", err)
 		}
 	}
-	j.command.User = ""
-	if j.options.kerf {
-		j.command.User = "0:0"
-	}
+	j.command.User = j.options.exec.user
 	machine, err := j.newMachine(ctx)
 	return machine, j.command, err
 }

@@ -31,11 +31,14 @@ The child reaches only the domains that you allow. Afterwards run lists what was
       --kernel=vmlinuz --initrd=any.cpio > results.tar
 
 Run it as root. LAUNCHER is the program that boots the child, such as QEMU. It must
-stay in the foreground. It has no network, and run refuses a NIC in its arguments,
+stay in the foreground. It has no network, and run refuses each NIC but that on {tap},
 unless you give --share-network. Run replaces these placeholders in its arguments:
 
   {cmdline}    the child's name and token. Put it on the kernel command line
   {cid}        the child's vsock address: a free one, or the one in --agent
+  {tap}        a TAP under the same allow list, as in -netdev tap,id=n,ifname={tap}. The
+               packets then take the child's NIC, and a guest without mk-agent uses DHCP.
+               Only --exec, signals and the exit status need vsock
   {vhostfd}    a descriptor of /dev/vhost-vsock. If LAUNCHER is QEMU, run adds it. A script
                needs it for a private vsock under --strict or --share-network
   {file:PATH}  a private copy of that file, with these placeholders replaced. For
@@ -47,15 +50,16 @@ unless you give --share-network. Run replaces these placeholders in its argument
                run starts. mknetd run --child --print-command shows how to use them
 
 With --kerf, NAME is an instance from kerf create, and the arguments after -- go to
-kerf load. Such a child halts if it reboots. With other launchers, run restarts a
-rebooted child with a new token.
+kerf load or kerf start. If the instance has a virtio NIC, the packets take that.
+Such a child halts if it reboots. With other launchers, run restarts a rebooted
+child with a new token.
 
 --exec runs a job in the child instead of the command in the initramfs. The job gets
 your stdin, stdout, stderr and terminal. Run forwards the first signal to the job or
 command, and powers the child off at the second.
 
 ` + subcmd.ListHelp + `
-Exit status: that of the child's command, if mk-agent has started one, else that of the
+Exit status: that of the child's command, if mk-agent has reported one, else that of the
 launcher; 122 the child has crashed, or was powered off without a shutdown; 123 a denial
 under --fail-on-denial; 125 run failed, or the child was never online; 128 plus the number
 of a signal that made run power the child off.`
@@ -64,7 +68,7 @@ of a signal that made run power the child off.`
 type childOptions struct {
 	jobFlags
 	name        string
-	launcher    []string // with kerf, the options of kerf load
+	launcher    []string // with kerf, its options
 	agent       string
 	kerf        bool
 	share       child.Sharing

@@ -40,7 +40,7 @@ func (g *Guard) flags(ep endpoint.Endpoint) uint16 {
 	if ep.Guest.IsClone() {
 		flags |= flagClone
 	}
-	if ep.Network == traits.ChildNetwork {
+	if ep.Network == traits.ChildNetwork && ep.Mode.Wiring() != endpoint.ByTAP { // the launcher runs beside its TAP
 		flags |= flagJob
 	}
 	if !ep.Mode.IsPod() {
