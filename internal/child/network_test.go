@@ -17,6 +17,9 @@ func TestNICsOutsideTheArguments(t *testing.T) {
 		"0000:0a:00.0/class": "0x030000\n",
 		"0000:0b:00.0/class": "0x0c0600\n",
 		"0000:0c:00.0/class": "0x0d4000\n",
+		"0000:0d:00.0/class": "0x0c0330\n", // USB
+		"0000:0e:00.0/class": "0x010802\n", // NVMe
+		"0000:0f:00.0/class": "0x070002\n", // a serial port
 		"nic.json":           `{"device-passthrough": [{"id": "a", "sbdf": "03:00.01"}]}`,
 		"gpu.json":           `{"device-passthrough": [{"id": "a", "sbdf": "0000:0a:00.0"}]}`,
 		"outer.json":         `{"cfg": ["outer.json", "inner.json"]}`,
@@ -44,6 +47,9 @@ func TestNICsOutsideTheArguments(t *testing.T) {
 		"boot.sh --config-file=vm.json":                                     "network-interfaces",
 		"kvm -device vfio-pci,host=0b:00.0":                                 "0000:0b:00.0",
 		"kvm -device vfio-pci,host=0c:00.0":                                 "0000:0c:00.0",
+		"kvm -device vfio-pci,host=0d:00.0":                                 "0000:0d:00.0",
+		"kvm -device vfio-pci,host=0e:00.0":                                 "",
+		"kvm -device vfio-pci,host=0f:00.0":                                 "0000:0f:00.0",
 		"firecracker --config-file nic.json":                                "0000:03:00.1",
 		"firecracker --config-file gpu.json":                                "",
 		"crosvm run --cfg outer.json":                                       "crosvm's",

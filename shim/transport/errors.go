@@ -67,6 +67,9 @@ func (e *DialError) hint() string {
 		return " (do the child and its mk-agent run?)" // some versions do not refuse a dial
 	case e.Kind == NoDevice && errors.Is(e.Err, unix.EAFNOSUPPORT):
 		return " (modprobe vsock and the transport's module: vhost_vsock, vmw_vsock_virtio_transport or vsock_loopback)"
+	case e.Kind == NoDevice && e.Address.scheme == schemeVsock && NewNamespacesHideVsock():
+		return fmt.Sprintf(" (no child has CID %d, or net.vsock.child_ns_mode=local hides it: "+
+			"if QEMU has its own network namespace, give it vhostfd= from this one)", e.Address.cid)
 	case e.Kind == NoDevice && e.Address.scheme == schemeVsock:
 		return fmt.Sprintf(" (no child has CID %d, or its vsock transport is not loaded)", e.Address.cid)
 	case e.Kind == NoDevice && e.Address.scheme == schemeHybrid:

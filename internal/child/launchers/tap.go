@@ -1,6 +1,7 @@
 package launchers
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -8,8 +9,6 @@ import (
 )
 
 var (
-	// qemuTap matches a backend of QEMU that opens TapMark. QEMU refuses another source of packets beside ifname.
-	qemuTap = lazyre.New(`^(type=)?tap,(.*,)?ifname=\{tap\}(,|$)`)
 	// otherTap matches a NIC of Cloud Hypervisor or crosvm on TapMark, and otherSource a second source beside it.
 	otherTap    = lazyre.New(`^\{tap\}$|(^|,)(tap|tap-name)=\{tap\}(,|$)`)
 	otherSource = lazyre.New(`(^|,)(tap-fd|fd|vhost_user|vhost-user|socket)=`)
@@ -20,12 +19,18 @@ var (
 // isOwnNIC reports whether an option belongs to the NIC on TapMark: as its backend, or as QEMU's device for that.
 func (c Command) isOwnNIC(o option) bool {
 	if strings.TrimLeft(o.flag, "-") != "device" {
-		return qemuTap().MatchString(o.value) || (otherTap().MatchString(o.value) && !otherSource().MatchString(o.value))
+		return isQEMUTap(o.value) || (otherTap().MatchString(o.value) && !otherSource().MatchString(o.value))
 	}
 	return slices.ContainsFunc(c.options("netdev"), func(backend option) bool {
 		id := setting(backend.value, "id")
-		return qemuTap().MatchString(backend.value) && id != "" && id == setting(o.value, "netdev")
+		return isQEMUTap(backend.value) && id != "" && id == setting(o.value, "netdev")
 	})
+}
+
+// isQEMUTap reports whether a backend of QEMU opens TapMark. QEMU refuses another source of packets beside ifname.
+func isQEMUTap(backend string) bool {
+	first, _, _ := strings.Cut(backend, ",")
+	return cmp.Or(setting(backend, "type"), first) == "tap" && setting(backend, "ifname") == TapMark
 }
 
 // setting returns the value of a key in a list such as "tap,id=net0". QEMU takes the last one.
@@ -44,7 +49,7 @@ func (c Command) WithoutTapScripts() []string {
 	args := slices.Clone(c.args)
 	for at, arg := range c.args {
 		for _, key := range []string{"script", "downscript"} {
-			if qemuTap().MatchString(arg) && setting(arg, key) == "" {
+			if isQEMUTap(arg) && setting(arg, key) == "" {
 				args[at] += "," + key + "=no"
 			}
 		}

@@ -13,14 +13,17 @@ import (
 	"mknet/shim/tun"
 )
 
-// FindNIC returns the child's first Ethernet device. It skips those that a driver such as dummy makes by itself.
+// nicTypes are the kinds of a real NIC, and of that of a namespace. A driver such as dummy makes a device by itself.
+var nicTypes = []string{"device", "veth", "tuntap"}
+
+// FindNIC returns the child's first Ethernet device.
 func FindNIC() (netlink.Link, error) {
 	links, err := nldump.Retry(netlink.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list links: %w", err)
 	}
 	at := slices.IndexFunc(links, func(l netlink.Link) bool {
-		return l.Attrs().EncapType == "ether" && (l.Type() == "device" || l.Type() == "veth")
+		return l.Attrs().EncapType == "ether" && slices.Contains(nicTypes, l.Type())
 	})
 	if at < 0 {
 		return nil, errors.New("the child's kernel has found no NIC: add its driver with mknetd child initrd --module")

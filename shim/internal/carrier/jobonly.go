@@ -23,15 +23,15 @@ func (agentHasTUNError) Unwrap() error { return &pump.MismatchError{Field: pump.
 
 // RunJobOnly is Run for a child whose packets take its NIC. The sessions carry only the NIC's settings and the job.
 // Such an endpoint has no TUN, so the shim neither binds it nor reports counters.
-func (c *Carrier) RunJobOnly(ctx context.Context) error {
+func (c *Carrier) RunJobOnly(ctx context.Context, joined func(endpoint.Endpoint)) error {
 	c.announce()
 	defer c.announce()
-	err := c.carryJob(ctx)
+	err := c.carryJob(ctx, joined)
 	c.setEnded(err)
 	return err
 }
 
-func (c *Carrier) carryJob(ctx context.Context) error {
+func (c *Carrier) carryJob(ctx context.Context, joined func(endpoint.Endpoint)) error {
 	c.cfg.Daemon = asBound{Daemon: c.cfg.Daemon, sandbox: c.cfg.Request.Sandbox}
 	gen := c.cfg.Request.Select.Generation
 	ep, err := c.cfg.Daemon.GetEndpoint(ctx, gen)
@@ -47,6 +47,7 @@ func (c *Carrier) carryJob(ctx context.Context) error {
 	}
 	c.binding = &binding.Binding{Endpoint: ep, Queue: queue}
 	c.note(c.binding)
+	joined(ep)
 	defer c.followDaemon(ctx, gen)()
 	err = c.carry(ctx)
 	return errors.Join(err, c.binding.Close())

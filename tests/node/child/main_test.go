@@ -26,6 +26,9 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "--config-file" {
 		playFirecracker(os.Args[2])
 	}
+	if len(os.Args) > 2 && os.Args[1] == tapVMMFlag {
+		playTapVMM(os.Args[2], os.Args[3:])
+	}
 	suite.Package("integration")
 	netlab.Main(m)
 }

@@ -7,6 +7,7 @@ here=tests/real/twokernel
 job_tests='^Test(JobsUnder|JobsOnTwoCPUs|FaultsOfAJob|SandboxOfAChild|CommandOnTheConsole|Stops|MemoryOfAJob|FilesOn|FilesIn)'
 # These run on each kernel: `make vm` has Linux 6.1, and `make kernels` the newest.
 child_tests='^Test(StartAChild|CheckOfThePreset|FilesOf|RootOf)'
+nic_tests='^Test(ChildWithANIC|CheckOfANIC)$'
 short_strict='sockets|hiding'
 
 # Each test has a virtual machine, which needs a core.
@@ -29,6 +30,7 @@ vm() {
 	env -C tests/node/fastpath "$PWD/$here/on-kernel.sh" 6.1 "$PWD/bin/tools/fastpath.test" \
 		-test.run TestShortLife -test.timeout 30m
 	children 6.1
+	in_guests -run "$nic_tests" -images kernels/6.1
 	strict_tests 6.1 -test.run "TestRunOnADesktop/strict.*($short_strict)"
 	scripts/child-tools.sh 6.1-generic
 	in_guests -run '^TestScriptsOfTheManual$' -images kernels/6.1-generic
@@ -39,7 +41,7 @@ vm() {
 twokernel() {
 	nested_host
 	tests/slow/upgrade/build.sh
-	in_guests -skip "$job_tests|$child_tests|^Test(VhostVsock|HostsVsockListeners|ScriptsOfTheManual|ChildOnArm64)$"
+	in_guests -skip "$job_tests|$child_tests|$nic_tests|^Test(VhostVsock|HostsVsockListeners|ScriptsOfTheManual|ChildOnArm64)$"
 
 	$here/image.sh bin bin/kernels/newest newest
 	$here/nested-image.sh bin/kernels/newest

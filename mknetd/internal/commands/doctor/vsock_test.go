@@ -21,6 +21,8 @@ func TestVsockListeners(t *testing.T) {
 		named       bool
 	}{
 		{"vhost_vsock", "vsock://7:1023", sshd, true},
+		{"a NIC and vhost_vsock", "vsock://7:1023", sshd, true},
+		{"a NIC and hybrid vsock", "hvsock:///run/v.sock:1023", sshd, false},
 		{"multikernel", "vsock://1:1022?transport=multikernel", sshd, true},
 		{"no listener", "vsock://7:1023", nil, false},
 		{"hybrid vsock", "hvsock:///run/v.sock:1023", sshd, false},
@@ -31,6 +33,10 @@ func TestVsockListeners(t *testing.T) {
 			l.vsockListeners = func() (hostvsock.List, error) { return c.listeners, nil }
 			if c.agent != "" {
 				ep := l.child(&l.process)
+				if strings.HasPrefix(c.name, "a NIC") {
+					ep.Mode = endpoint.Tap
+					ep.Binding = nil
+				}
 				l.eps = []endpoint.Endpoint{ep}
 				shim, err := net.Listen("unix", filepath.Join(l.dir, ep.Generation.String()+".sock"))
 				netlab.Must(t, err)
