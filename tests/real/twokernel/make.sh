@@ -7,7 +7,7 @@ here=tests/real/twokernel
 job_tests='^Test(JobsUnder|JobsOnTwoCPUs|FaultsOfAJob|SandboxOfAChild|CommandOnTheConsole|Stops|MemoryOfAJob|FilesOn|FilesIn)'
 # These run on each kernel: `make vm` has Linux 6.1, and `make kernels` the newest.
 child_tests='^Test(StartAChild|CheckOfThePreset|FilesOf|RootOf)'
-nic_tests='^Test(ChildWithANIC|CheckOfANIC)$'
+nic_tests='^Test(ChildWithANIC|CheckOfANIC|NICOfTheManual)$'
 short_strict='sockets|hiding'
 
 # Each test has a virtual machine, which needs a core.

@@ -5,6 +5,8 @@ package twokernel
 import (
 	"strings"
 	"testing"
+
+	"mknet/tests/node/docs"
 )
 
 // virtioNIC gives the launcher of host.qemu a NIC, as docs/child-kernels.md does.
@@ -58,4 +60,16 @@ func TestCheckOfANIC(t *testing.T) {
 	h.do("mknetd child initrd --kernel " + h.kernel + " > any.cpio")
 	check := shortCheck + "--agent hvsock:///run/vsock:1023 -- " + h.qemu("any.cpio", "") + virtioNIC
 	t.Log(h.do(check, allPassed, "the child's NIC"))
+}
+
+func TestNICOfTheManual(t *testing.T) {
+	h := privateHost(t)
+	h.serve("mknetd")
+	page := h.page()
+	blocks := docs.NotRun(t, "../../../docs/child-kernels.md", "Give the child a NIC")
+	h.do(page.pack)
+	h.start(page.qemu + "exec " + strings.NewReplacer(h.changes...).Replace(blocks[0]))
+	h.await("curl -sS http://localhost:8080", "hello from the child")
+	h.do("kill -TERM $run")
+	h.wait(143, "the page of the site", "--allow example.com")
 }
