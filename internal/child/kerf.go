@@ -1,6 +1,7 @@
 package child
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -159,7 +160,8 @@ func (k *Kerf) hasLeftover() (bool, error) {
 	}
 	name := quote.Word(string(k.instance))
 	if k.instance.runs() {
-		return false, fmt.Errorf("the instance %s runs already\n  -> stop it: kerf kill %[1]s; kerf unload %[1]s", name)
+		return false, fmt.Errorf("the instance %s runs already\n"+
+			"  -> stop it: kerf kill %[1]s || kerf kill --force %[1]s; kerf unload %[1]s", name)
 	}
 	return false, fmt.Errorf("the instance %s has a kernel already\n  -> remove that: kerf unload %[1]s", name)
 }
@@ -224,6 +226,10 @@ func (k *Kerf) load(ctx context.Context, cmdline string) error {
 	}
 	err = k.program.change(ctx, "load", options...)
 	k.loaded = err == nil
+	if errors.Is(err, errOvertaken) { // kerf's own note may tell only of the lock
+		_, foreign := k.hasLeftover()
+		return cmp.Or(foreign, err)
+	}
 	return err
 }
 

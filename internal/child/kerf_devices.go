@@ -85,6 +85,7 @@ func (k *Kerf) chooseSession(cfg KerfConfig, hasAgent bool) error {
 		k.warnings = append(k.warnings, noRing+", so the child has no console, "+withoutSession)
 		k.agent = Agent{absent: true}
 	case k.nic != "" && !hasAgent && !cfg.HasJob: // an unchanged image
+		k.warnings = append(k.warnings, "the child has no mk-agent, so "+withoutSession)
 		k.agent = Agent{absent: true}
 	}
 	return nil

@@ -32,6 +32,9 @@ const (
 // shownCmdline matches the row of `kerf show` with the command line of the loaded kernel, unless that is empty.
 var shownCmdline = lazyre.New(`(?m)^ +Cmdline\b:? +"?([^\s"].*)$`)
 
+// errOvertaken says that another program has loaded or started the instance while we waited for the kernel.
+var errOvertaken = errors.New("another program has changed the instance")
+
 // kerfProgram runs kerf for one instance.
 type kerfProgram struct {
 	reaper   *Reaper
@@ -43,7 +46,15 @@ type kerfProgram struct {
 func (p kerfProgram) loadedCmdline() (cmdline string, shown bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), kerfTimeout)
 	defer cancel()
-	text, _ := p.run(ctx, "show", string(p.instance)) // the row counts also if a later one fails
+	var text string
+	for range busyAttempts {
+		text, _ = p.run(ctx, "show", string(p.instance)) // the row counts also if a later one fails
+		// Since 0.6.0, kerf omits the row without an error while the kernel is busy.
+		busy := !strings.Contains(text, "Cmdline") && p.instance.hasKernel()
+		if !busy || !wakeup.Sleep(ctx, rand.N(maxBusyPause)) {
+			break
+		}
+	}
 	row := shownCmdline().FindStringSubmatch(text)
 	if row == nil {
 		return "", false
@@ -65,7 +76,10 @@ func (p kerfProgram) change(ctx context.Context, verb string, options ...string)
 			continue
 		}
 		fmt.Fprint(&tokenFilter{to: p.output}, text)
-		if busy && !overtaken {
+		if busy && overtaken {
+			return fmt.Errorf("%w: %w", err, errOvertaken)
+		}
+		if busy {
 			return fmt.Errorf("%w: the kernel was busy %d times, so look for another kerf or kexec", err, attempt)
 		}
 		return err

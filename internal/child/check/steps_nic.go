@@ -62,7 +62,7 @@ func (c *checker) forgeToPeer(ctx context.Context) error {
 	for _, family := range slices.Repeat(c.child.families(), attempts) {
 		own := c.first.endpoint.IP(family)
 		to := c.second.endpoint.IP(family).Address
-		if err := c.child.send(ctx, own.Address.Next(), to, forged); err != nil {
+		if err := c.child.send(ctx, to.Next(), to, forged); err != nil {
 			return err
 		}
 		if err := peer.expect(ctx, func(tag string) error { return c.child.send(ctx, own.Address, to, tag) }); err != nil {

@@ -124,7 +124,7 @@ func (a *Agent) configure(cfg pump.LinkConfig) (pump.Ack, error) {
 		a.log.Warn("the link has only IPv4", "link", cfg.Link, "err", result.NoIPv6)
 	}
 	if len(result.Changes) > 0 {
-		a.log.Info("link configured", "link", cfg.Link, "changes", strings.Join(result.Changes, "; "))
+		a.log.Info("link configured", "link", at.dev.Name, "changes", strings.Join(result.Changes, "; "))
 	}
 	if cfg.Link == primaryLink {
 		a.setDNS(cfg.DNS)
