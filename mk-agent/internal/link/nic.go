@@ -49,7 +49,6 @@ func OpenNIC() (*Device, error) {
 	}
 	// The NIC also works without these, as in a child without /proc or IPv6.
 	_, _ = procsys.Ensure("net/ipv4/conf/"+d.Name+"/arp_notify", "1") // the host learns our MAC address at once
-	_, _ = procsys.Ensure("net/ipv6/conf/"+d.Name+"/ndisc_notify", "1")
-	_, _ = procsys.Ensure("net/ipv6/conf/"+d.Name+"/accept_ra", "0") // the agent sets the default route
+	_, _ = procsys.Ensure("net/ipv6/conf/"+d.Name+"/accept_ra", "0")  // the agent sets the default route
 	return d, nil
 }
