@@ -76,7 +76,7 @@ func (k *Kerf) setOptions(cfg KerfConfig, help kerfHelp) error {
 	}
 	if _, err := os.Stat(mkttyDevice); err == nil && !k.ownConsole {
 		words = append(words, onlyErrors)
-		console := launchers.KerfHelp(help.load + help.start).Console()
+		console := (help.load + help.start).Console()
 		switch {
 		case help.startVerb == "exec":
 			words = append(words, "console="+earlyConsole)

@@ -25,12 +25,12 @@ type Link struct {
 }
 
 // VsockLink is the Link of a child without a NIC.
-var VsockLink = Link{Mode: endpoint.Multikernel} //nolint:forbidigo // it chooses a mode
+var VsockLink = Link{Mode: endpoint.Multikernel}
 
-var tapLink = Link{Mode: endpoint.Tap} //nolint:forbidigo // it chooses a mode
+var tapLink = Link{Mode: endpoint.Tap}
 
 func borrowedLink(device string) Link {
-	return Link{Mode: endpoint.Netdev, Device: device} //nolint:forbidigo // it chooses a mode
+	return Link{Mode: endpoint.Netdev, Device: device}
 }
 
 // watchDeletion returns a channel that is closed when mknetd has deleted the endpoint of a child with a NIC. No shim

@@ -42,7 +42,7 @@ func Check(cfg config.Config) error {
 // hasOldBuild relies on the note in restart.Dir, to which each mknetd since release 0.10 adds its version before it
 // sets its mark.
 func hasOldBuild(pinDir string) bool {
-	marks, _ := fs.Glob(os.DirFS(pinDir), "build-*") // the pattern is valid
+	marks, _ := fs.Glob(os.DirFS(pinDir), "build-*")         // the pattern is valid
 	release, _, _ := strings.Cut(restart.LastVersion(), "+") // later commits add a suffix
 	isOld := release == "" || release == "0.10"
 	return len(marks) > 0 && !slices.Contains(marks, "build-"+bpf.Build()) && isOld

@@ -5,9 +5,10 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"runtime"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/internal/linux/netns"
 )
 
 // tapVMMFlag makes the test binary a VMM with a NIC. The name of a TAP and the arguments of vmm.sh follow.
@@ -15,8 +16,10 @@ const tapVMMFlag = "--tap-vmm"
 
 // playTapVMM opens the TAP by its name, as QEMU does. A namespace with a second TAP plays the child's kernel.
 func playTapVMM(name string, args []string) {
-	runtime.LockOSThread()
-	err := runTapVMM(name, args)
+	outer, err := openTAP(name)
+	if err == nil {
+		err = netns.Scratch(func() error { return runChild(outer, args) })
+	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "the stand-in for a VMM:", err)
 		os.Exit(1)
@@ -24,14 +27,7 @@ func playTapVMM(name string, args []string) {
 	os.Exit(0)
 }
 
-func runTapVMM(name string, args []string) error {
-	outer, err := openTAP(name)
-	if err != nil {
-		return err
-	}
-	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-		return err
-	}
+func runChild(outer *os.File, args []string) error {
 	inner, err := openTAP("eth0")
 	if err != nil {
 		return err
