@@ -84,17 +84,17 @@ func boot(kernelArgs []string) (args []string, err error) {
 	if !initramfs {
 		return args, nil
 	}
+	ownInit := len(command) == 0 && !jobs && !allowsJobs(line)
 	root, err := rootfs.Parse(line)
+	if err == nil && ownInit && !mayBeRoot(line) && (root != nil || hasOtherInit()) {
+		return []string{"run", logLevelFlag(line), "--" + bootErrorFlag, initNeedsRoot}, nil
+	}
 	if err != nil || root == nil {
 		return args, err
 	}
 	// A container sees the root= of its host, and must not mount that.
 	if _, err := identity.ReadCmdline(kernelCmdline); err != nil {
 		return nil, &coded{exitIdentity, err}
-	}
-	ownInit := len(command) == 0 && !jobs && !allowsJobs(line)
-	if ownInit && !mayBeRoot(line) {
-		return []string{"run", logLevelFlag(line), "--" + bootErrorFlag, initNeedsRoot}, nil
 	}
 	err = enterRoot(ctx, root, ownInit, log)
 	if line.Value(childboot.KeyCryptoTests) == "1" {
@@ -114,6 +114,13 @@ func boot(kernelArgs []string) (args []string, err error) {
 
 const initNeedsRoot = "the image's init would be root, and so would control this host of Multikernel Linux: " +
 	"name a command, or accept that with --user root (" + childboot.KeyUser + "=root)"
+
+// hasOtherInit reports whether rdinit= has started the agent in place of the initramfs's own init.
+func hasOtherInit() bool {
+	own, err := os.Stat(childboot.Init)
+	self, _ := os.Stat("/proc/self/exe") // boot has read /proc
+	return err == nil && !os.SameFile(own, self)
+}
 
 // mayBeRoot is false on Multikernel Linux, unless the user has asked for root.
 func mayBeRoot(line cmdline.Line) bool {

@@ -75,6 +75,9 @@ func (k *Kerf) checkLink(name string) error {
 func (k *Kerf) chooseSession(cfg KerfConfig, hasAgent bool) error {
 	const noRing = "the instance has no message ring (kerf create --static)"
 	switch {
+	case !k.hasRing && cfg.Share.Network:
+		return errors.New(noRing + ", so mknet can give the child a network only on its NIC\n" +
+			"  -> leave out --share-network, or create the instance without --static")
 	case !k.hasRing && k.nic == "":
 		return errors.New(noRing + ", so the child has no vsock and no network\n" +
 			"  -> create the instance without --static, or with --virtio=net")

@@ -59,13 +59,16 @@ func (p kerfProgram) hasRing(r request, found bool) (bool, error) {
 // setOptions divides the user's options between kerf's verbs, and adds our words to the kernel command line.
 func (k *Kerf) setOptions(cfg KerfConfig, help kerfHelp) error {
 	load, start := launchers.DivideKerfOptions(cfg.Args, help.load, help.start)
+	const moveCommand = "\n  -> give the command to --exec, or to mknetd child initrd"
 	hasCommand := launchers.HasKerfCommand(load)
 	switch {
 	case slices.Contains(start, "--attach") || slices.Contains(start, "-a"):
 		return errors.New("leave out kerf's --attach: child run shows the console, and kerf console takes input")
+	case launchers.HasKerfCommand(start):
+		return errors.New("kerf would put its own words behind the -- of --append, where they have no effect" + moveCommand)
 	case hasCommand && len(start) > 0:
-		return fmt.Errorf("kerf would put the words of %s behind the -- of the kernel command line, where they have no effect\n"+
-			"  -> give the command to --exec, or to mknetd child initrd", start[0])
+		return fmt.Errorf("kerf would put the words of %s behind the -- of the kernel command line, where they have no effect%s",
+			start[0], moveCommand)
 	}
 	words := []string{childboot.KeyMultikernel + "=1"}
 	if !cfg.HasJob && cfg.User != "" {
@@ -104,7 +107,7 @@ func findAgent(cfg KerfConfig) (found bool, err error) {
 	case childboot.IsRoot(cfg.User):
 	case !found:
 		return false, errors.New("the child has no initramfs with mk-agent, " + risk +
-			"give --initrd a file of mknetd child initrd, or accept that with --user root")
+			"give --initrd a file of mknetd child initrd (not packed by lzma or lzo), or accept that with --user root")
 	case slices.ContainsFunc(cfg.Args, func(arg string) bool { return strings.Contains(arg, "rdinit=") }):
 		return false, errors.New("rdinit= replaces mk-agent, " + risk + "remove it, or accept that with --user root")
 	}

@@ -90,7 +90,8 @@ func NewLauncher(reaper *Reaper, cfg LauncherConfig) (*Launcher, error) {
 	}
 	if !cfg.Share.Network {
 		if err := checkNICs(t.with(launchers.CIDMark, agent.cid), pciDevicesDir); err != nil {
-			return nil, err
+			return nil, fmt.Errorf("%w\n  -> or leave only one NIC, under the child's list: "+
+				"-netdev tap,id=n,ifname={tap} -device virtio-net-pci,netdev=n", err)
 		}
 	}
 	t.args = t.command().WithoutTapScripts()

@@ -13,7 +13,7 @@ import (
 const tapName = "tap0"
 
 // withoutSession ends a warning about a child whose agent the host cannot reach.
-const withoutSession = "child run gets no exit status, and the first signal cuts the power"
+const withoutSession = "child run gets no exit status (0 does not mean success), and the first signal cuts the power"
 
 // endpointPoll is how often the supervisor asks for the endpoint of a child with a NIC.
 const endpointPoll = 3 * time.Second

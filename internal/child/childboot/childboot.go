@@ -25,8 +25,9 @@ const (
 	KeyCryptoTests = "mk-agent.crypto-tests"
 	// KeyNIC=1 makes the agent configure the child's NIC in place of mkn0. Its sessions then carry no packets.
 	KeyNIC = "mk-agent.nic"
-	// KeyLink has the settings of that NIC if no shim will come, see package linkconfig.
-	KeyLink = "mk-agent.link"
+	// KeyLink has the settings of that NIC if no shim will come, see package linkconfig. An agent refuses an unknown
+	// key with this prefix, so one that cannot do without a shim does not wait for ever.
+	KeyLink = "mknet.link"
 	// KeyMultikernel=1 says that root in this child controls the host. The multikernel transport implies it.
 	KeyMultikernel = "mk-agent.multikernel"
 )

@@ -3,62 +3,85 @@ package initrd
 import (
 	"bufio"
 	"bytes"
+	"compress/bzip2"
 	"compress/gzip"
-	"errors"
 	"io"
 	"os"
+	"path"
+	"strconv"
 
 	"github.com/klauspost/compress/zstd"
+	"github.com/pierrec/lz4/v4"
 	"github.com/ulikunitz/xz"
 
 	"mknet/internal/child/childboot"
 )
 
-// decompressors has a reader for each magic number with which a compressed archive begins.
+// The layout of a header in the format newc. Each field has 8 hexadecimal digits.
+const (
+	newcMagic       = "07070"
+	newcHeaderBytes = 110
+	newcFileSizeAt  = 54
+	newcNameSizeAt  = 94
+)
+
+// decompressors has a reader for each magic number with which an archive begins.
 var decompressors = map[string]func(io.Reader) (io.Reader, error){
+	newcMagic:          func(r io.Reader) (io.Reader, error) { return r, nil },
+	"BZh":              func(r io.Reader) (io.Reader, error) { return bzip2.NewReader(r), nil },
+	"\x02\x21\x4c\x18": func(r io.Reader) (io.Reader, error) { return lz4.NewReader(r), nil },
 	"\x1f\x8b\x08":     func(r io.Reader) (io.Reader, error) { return gzip.NewReader(r) },
 	"\xfd7zXZ\x00":     func(r io.Reader) (io.Reader, error) { return xz.NewReader(r) },
 	"\x28\xb5\x2f\xfd": func(r io.Reader) (io.Reader, error) { return zstd.NewReader(r, zstd.WithDecoderConcurrency(1)) },
 }
 
-// HasAgent reports whether an initramfs has mk-agent at childboot.Agent. Users join and compress archives, so the
-// agent's archive may begin at any offset.
-func HasAgent(path string) (bool, error) {
-	data, err := os.ReadFile(path)
+// HasAgent reports whether an initramfs has mk-agent at childboot.Agent. Users join and compress archives. A library
+// does not tell where a compressed one ends, so HasAgent tries each magic number behind the plain ones.
+func HasAgent(file string) (bool, error) {
+	data, err := os.ReadFile(file)
 	if err != nil {
 		return false, err
 	}
-	// A header of the format newc ends with a checksum of zeros. The file's name follows.
-	entry := []byte("00000000" + childboot.Agent[1:] + "\x00")
-	if bytes.Contains(data, entry) {
-		return true, nil
-	}
+	found, plainBytes := findAgent(bytes.NewReader(data))
 	for magic, open := range decompressors {
-		for rest := data; ; rest = rest[1:] {
+		for rest := data[plainBytes:]; !found; rest = rest[1:] {
 			at := bytes.Index(rest, []byte(magic))
 			if at < 0 {
 				break
 			}
 			rest = rest[at:]
-			archive, err := open(bytes.NewReader(rest)) // it fails if other data only looks like a magic number
-			if err == nil && hasEntry(archive, entry) {
-				return true, nil
+			if archive, err := open(bytes.NewReader(rest)); err == nil { // other data may look like a magic number
+				found, _ = findAgent(archive)
 			}
 		}
 	}
-	return false, nil
+	return found, nil
 }
 
-// hasEntry searches a stream for a text that ends in its only zero byte.
-func hasEntry(archive io.Reader, entry []byte) bool {
-	texts := bufio.NewReaderSize(archive, 1<<20)
+// findAgent reads plain archives up to the agent, or to the first other byte. It returns how many bytes it has passed.
+func findAgent(archives io.Reader) (found bool, passed int) {
+	in := bufio.NewReader(archives)
 	for {
-		text, err := texts.ReadSlice(0)
-		if bytes.HasSuffix(text, entry) {
-			return true
+		header, _ := in.Peek(newcHeaderBytes) // the checks below refuse a short one
+		skip := 1                             // a zero that pads an entry or an archive
+		if len(header) == 0 || header[0] != 0 {
+			if len(header) < newcHeaderBytes || !bytes.HasPrefix(header, []byte(newcMagic)) {
+				return false, passed
+			}
+			fileBytes := hexField(header[newcFileSizeAt:])
+			nameEnd := newcHeaderBytes + hexField(header[newcNameSizeAt:])
+			entry, err := in.Peek(nameEnd)
+			if err == nil && path.Join("/", string(entry[newcHeaderBytes:])) == childboot.Agent+"\x00" {
+				return true, passed
+			}
+			skip = nameEnd + int(padding(int64(nameEnd))) + fileBytes
 		}
-		if err != nil && !errors.Is(err, bufio.ErrBufferFull) {
-			return false
-		}
+		skipped, _ := in.Discard(skip) // after an error, the next header is empty
+		passed += skipped
 	}
+}
+
+func hexField(field []byte) int {
+	value, _ := strconv.ParseUint(string(field[:8]), 16, 32) // 0 leads to no next header
+	return int(value)
 }

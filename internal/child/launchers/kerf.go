@@ -65,21 +65,25 @@ func WithKerfParameter(options []string, word string) []string {
 }
 
 // HasKerfCommand reports whether the kernel command line in the options has a "--", and so a command for init.
-func HasKerfCommand(options []string) bool {
-	line, _ := KerfLoad(options).cmdline()
-	return slices.Contains(kernelWord().FindAllString(line, -1), "--")
+func HasKerfCommand(options []string) bool { return slices.Contains(kerfWords(options), "--") }
+
+// kerfWords returns the words that kerf's options put on the kernel command line.
+func kerfWords(options []string) []string {
+	var line string
+	if at, start := kerfCmdline(options); at >= 0 {
+		line = options[at][start:]
+	}
+	for _, appended := range KerfLoad(options).options("append") {
+		line += " " + appended.value
+	}
+	return kernelWord().FindAllString(line, -1)
 }
 
 // HasKerfConsole reports whether kerf's options choose the kernel's console.
 func HasKerfConsole(options []string) bool {
-	load := KerfLoad(options)
-	line, _ := load.cmdline()
-	for _, appended := range load.options("append") {
-		line += " " + appended.value
-	}
-	parameters, _ := splitAtDashes(kernelWord().FindAllString(line, -1))
+	parameters, _ := splitAtDashes(kerfWords(options))
 	isConsole := func(word string) bool { return strings.HasPrefix(word, "console=") }
-	return len(load.options("console")) > 0 || slices.ContainsFunc(parameters, isConsole)
+	return len(KerfLoad(options).options("console")) > 0 || slices.ContainsFunc(parameters, isConsole)
 }
 
 // isVirtioNIC reads a value of --virtio, such as "blk,net:eth0".

@@ -52,3 +52,17 @@ func TestDefaultConsole(t *testing.T) {
 		}
 	}
 }
+
+func TestHasKerfCommand(t *testing.T) {
+	for given, want := range map[string]bool{
+		"-c|quiet -- sh":   true,
+		"--append=-- sh":   true,
+		"--append|a -- b":  true,
+		`-c|note="a -- b"`: false,
+		"--append=--x":     false,
+	} {
+		if got := HasKerfCommand(strings.Split(given, "|")); got != want {
+			t.Errorf("%s gives %t, want %t", given, got, want)
+		}
+	}
+}

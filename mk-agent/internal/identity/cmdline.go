@@ -19,7 +19,7 @@ import (
 // keys are all keys of the kernel command line that begin with "mknet.".
 var keys = []string{
 	childboot.KeySandbox, childboot.KeyGeneration, childboot.KeyEndpoint,
-	childboot.KeyToken, childboot.KeyListen, childboot.KeyAllowCID,
+	childboot.KeyToken, childboot.KeyListen, childboot.KeyAllowCID, childboot.KeyLink,
 }
 
 // Cmdline is the identity from the kernel command line. Every process of the child can read

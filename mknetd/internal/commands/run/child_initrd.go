@@ -26,7 +26,7 @@ It prints the memory that the child needs to boot this initramfs.
 Use --append if the child has an image with its own files. The output then has no
 programs or libraries of this host, and is compressed. Append it to your initramfs with
 >>. Without COMMAND it has no /init: the image's init runs "/mknet/mk-agent run &",
-and waits for the link mkn0 before a switch_root.
+and waits for the default route before a switch_root.
 
 Exit status: 0 success; 1 the initramfs could not be written; 2 wrong arguments, or a
 file or module is missing. A missing COMMAND is only a warning: an image may have it.`
