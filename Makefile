@@ -147,6 +147,7 @@ systemd: setup deb
 lint-ci:
 	dir=$$(scripts/conda.sh actionlint=1.7.12); "$$dir/actionlint"
 	dir=$$(scripts/conda.sh ruff=0.16.9); "$$dir/ruff" check --no-cache --select E,F,B --line-length 120 tests
+	dir=$$(scripts/conda.sh mypy=2.3.0); "$$dir/mypy" --strict --cache-dir /dev/null tests/lab/kerf/harness.py
 
 vulncheck:
 	@scripts/vulncheck.sh
@@ -189,7 +190,7 @@ build-tests: setup bpf-tools build-demo build-crash reference
 	@go tool -n bpf2go >/dev/null
 
 build-integration: build-tests bin/other/mknetd
-	@scripts/setup.sh tests/node/cli/packages.txt
+	@scripts/setup.sh tests/node/cli/packages.txt $(if $(MKNET_KERF),tests/lab/kerf/packages.txt)
 
 build-gate: build-integration engines
 	@tests/slow/upgrade/build.sh

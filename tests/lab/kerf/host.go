@@ -1,11 +1,12 @@
 // Package kerf turns netlab's private host into a host of Multikernel Linux, for mknet's unchanged programs.
-// It plays kerf (verbs.go), the kernel's instances (instance.go) and /dev/mktty (mktty.go). A child is the user's
-// initramfs in namespaces of its own (boot.go). Its agent and its shim run on package model.
+// It plays the kernel's calls (kernel.go), its device trees (trees.go), mk_vnet (vnet.go) and /dev/mktty (mktty.go).
+// A child is the user's initramfs in namespaces of its own (boot.go). Its agent and its shim run on package model.
+// kerf is a mock (verbs.go), or the real one if MKNET_KERF names a checkout of the test's release (real.go).
 //
 //	func TestMain(m *testing.M) { kerf.Play(); netlab.Main(m) }
 //
-//	h := kerf.New(t, node.New(t), model.MK5)
-//	web := h.Create("web")
+//	h := kerf.New(t, node.New(t), kerf.Since(t, kerf.MK5))
+//	web := h.Create(t, "web")
 //	h.Command("child", "run", "web", "--kerf", "--", "--kernel="+h.Kernel, "--initrd="+h.Initrd)
 //
 // mknetd itself is not on the model, so run no command of it that opens AF_VSOCK.
@@ -15,6 +16,8 @@ package kerf
 import (
 	"os"
 	"os/exec"
+	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 
@@ -36,31 +39,40 @@ const binDir = Dir + "/bin"
 
 // Host is a host of Multikernel Linux. A private host can be only one at a time.
 type Host struct {
-	Kernel string        // a file for --kernel
-	Initrd string        // an initramfs with busybox and sh, and without a command
-	Model  *model.Kernel // the host's end of the transport
+	Release Release
+	Kernel  string        // a file for --kernel
+	Initrd  string        // an initramfs with busybox and sh, and without a command
+	Model   *model.Kernel // the host's end of the transport
 
 	t       *testing.T
-	version model.Version
 	machine *model.Machine
 	console *mktty
 	kexec   sync.Mutex // the kernel's one lock for load, start and unload
 
-	mu        sync.Mutex // guards also the fields of all instances
-	instances []*Instance
+	mu           sync.Mutex // guards also the fields of all instances
+	instances    []*Instance
+	transactions int
+	networks     int // namespaces so far
+	lacksVnet    bool
+	hasDaxfs     bool // built in
 }
 
-// hostScript makes the host's files. mknetd prefers the mk-shim beside itself, and `child initrd` finds the modules
+// hostScript makes the host's files. The mock gets its umask in a variable, because package suite resets it.
+// mknetd prefers the mk-shim beside itself, and `child initrd` finds the modules
 // of a release also in the working directory. Without /sys/class/misc, mknetd does not look at the machine's vsock.
 const hostScript = `set -e
 cd "$0"
 release=$(uname -r)
-mkdir -p bin real root images "$release" dev/pts dev/shm fs/bpf fs/cgroup fs/multikernel/instances
+mkdir -p bin mock real root images "$release" dev/pts dev/shm fs/bpf fs/cgroup fs/multikernel/instances
+mkdir fs/multikernel/overlays
+touch fs/multikernel/device_tree fs/multikernel/overlays/new
+mount -n --bind fs/multikernel fs/multikernel
 echo kernel >"vmlinuz-$release"
 ln -s "vmlinuz-$release" vmlinuz
 printf '%s.ko\n' tun mk_transport >"$release/modules.builtin"
-ln -s "$1" bin/kerf
-ln -s "$1" bin/mk-shim
+for role in mock/kerf bin/modprobe bin/mk-shim; do ln -s "$1" $role; done
+printf '#!/bin/sh\nexport UMASK=$(umask)\nexec %s/mock/kerf "$@"\n' "$0" >bin/kerf
+chmod +x bin/kerf
 touch bin/mknetd dev/mktty
 mount -n --bind "$2" bin/mknetd
 ln -s "$3" real/
@@ -74,19 +86,19 @@ mount -n -t tmpfs none /sys/class/misc
 busybox=$(command -v busybox)
 bin/mknetd child initrd --add "$busybox=/bin/busybox" --add "$busybox=/bin/sh" >any.cpio`
 
-// New makes a host with this kernel and its release of kerf, until the end of the test.
-func New(t *testing.T, n *node.Node, version model.Version) *Host {
+// New makes a host with this release of kerf and its kernel, until the end of the test.
+func New(t *testing.T, n *node.Node, release Release) *Host {
 	t.Helper()
 	suite.Root(t)
 	suite.Needs(t, "busybox")
 	self, err := os.Executable()
 	netlab.Must(t, err)
 	h := &Host{
+		Release: release,
 		Kernel:  Dir + "/vmlinuz",
 		Initrd:  Dir + "/any.cpio",
 		t:       t,
-		version: version,
-		machine: model.New(t, version),
+		machine: model.New(t, release.vsock()),
 	}
 	h.Model = h.machine.Boot(0)
 
@@ -96,6 +108,7 @@ func New(t *testing.T, n *node.Node, version model.Version) *Host {
 		netlab.Must(t, unix.Unmount(Dir, unix.MNT_DETACH))
 		netlab.Must(t, os.Remove(Dir))
 		netlab.Must(t, os.RemoveAll(ClaimsDir))
+		netlab.Must(t, os.RemoveAll(filepath.Dir(RecordsDir)))
 	})
 	netlab.Shell(t, hostScript, Dir, self, n.Daemon, n.Shim, n.Agent, n.Programs.CNI)
 	t.Cleanup(func() {
@@ -107,8 +120,14 @@ func New(t *testing.T, n *node.Node, version model.Version) *Host {
 	t.Cleanup(func() {
 		for _, i := range h.all() {
 			i.Halt()
+			unlock := h.lock()
+			i.removeNetworkLocked()
+			unlock()
 		}
 	})
+	if release == checkoutRelease(t) {
+		h.installRealKerf()
+	}
 	h.serve()
 	return h
 }
@@ -126,6 +145,12 @@ func command(path string, args ...string) *exec.Cmd {
 	return cmd
 }
 
+// BuildInDaxfs makes the children's kernel one that can mount an image without an initramfs.
+func (h *Host) BuildInDaxfs() {
+	defer h.lock()()
+	h.hasDaxfs = true
+}
+
 // RemoveMktty makes the kernel one without that driver.
 func (h *Host) RemoveMktty() {
 	netlab.Must(h.t, unix.Unmount(mkttyPath, unix.MNT_DETACH))
@@ -139,7 +164,7 @@ func (h *Host) lock() (unlock func()) {
 
 func (h *Host) all() []*Instance {
 	defer h.lock()()
-	return h.instances
+	return slices.Clone(h.instances)
 }
 
 // Instance returns the instance with this name, or nil.
@@ -153,11 +178,12 @@ func (h *Host) Instance(name string) *Instance {
 }
 
 func (h *Host) byID(id int) *Instance {
-	all := h.all()
-	if id < 1 || id > len(all) {
-		return nil
+	for _, i := range h.all() {
+		if i.ID == id {
+			return i
+		}
 	}
-	return all[id-1]
+	return nil
 }
 
 // check reports a failure of the stand-in itself, from any goroutine.

@@ -2,17 +2,14 @@ package kerf
 
 import (
 	"fmt"
-	"os"
 	"slices"
-	"strings"
 	"sync/atomic"
-	"time"
+	"testing"
 
-	"golang.org/x/sys/unix"
+	"github.com/u-root/u-root/pkg/dt"
+
+	"mknet/tests/lab/netlab"
 )
-
-// kexecTime is how long each call holds the kexec lock, so that calls at the same time do meet.
-const kexecTime = 30 * time.Millisecond
 
 // Instance is the result of `kerf create`. Its methods name the kernel's calls "load", "start", "kill",
 // "kill --force" and "unload".
@@ -20,46 +17,50 @@ type Instance struct {
 	Name string
 	ID   int
 
-	host *Host
-	shim atomic.Int32 // PID of the last one
+	host    *Host
+	shim    atomic.Int32 // PID of the last one
+	hasRing bool         // vsock, the console and a request to halt all need it
+	nics    []*nic
+	network *netlab.Namespace
+	tree    *dt.Node
 
-	status    string
-	image     image // the last one
-	boot      *boot // the last one, or nil
+	status  string
+	image   image  // the last one
+	cmdline string // of the last load or start
+	boot    *boot  // the last one, or nil
+	script
+}
+
+// script has the faults that a test plants in an instance, and the calls that it checks.
+type script struct {
 	calls     []string
 	refusals  int
 	failures  map[string]error
 	pauses    map[string]*Pause
 	lastWords string
+	hangs     bool
 }
 
-// Create makes an instance that is ready.
-func (h *Host) Create(name string) *Instance {
-	defer h.lock()()
-	i := &Instance{
-		Name:     name,
-		ID:       len(h.instances) + 1,
-		host:     h,
-		failures: map[string]error{},
-		pauses:   map[string]*Pause{},
+// Create makes an instance, with more options of `kerf create`.
+func (h *Host) Create(t *testing.T, name string, options ...string) *Instance {
+	t.Helper()
+	run := func(args ...string) {
+		if out, err := command(binDir+"/kerf", args...).CombinedOutput(); err != nil {
+			t.Fatalf("kerf %q: %v\n%s", args, err, out)
+		}
 	}
-	h.instances = append(h.instances, i)
-	i.publish("id", i.ID)
-	i.setStatusLocked("ready")
-	return i
+	if len(h.all()) == 0 {
+		run("init", "--cpus=4-7", "--memory=2GB")
+	}
+	run(append([]string{"create", name, "--cpus=4", "--memory=64MB"}, options...)...)
+	return h.Instance(name)
 }
 
-// publish replaces a file of the instance in one step, because a reader of sysfs never sees an empty one.
-func (i *Instance) publish(file string, value any) {
-	dir := "/sys/fs/multikernel/instances/" + i.Name
-	i.host.check(os.MkdirAll(dir, 0o755))
-	i.host.check(os.WriteFile(dir+"/.new", fmt.Appendln(nil, value), 0o444))
-	i.host.check(os.Rename(dir+"/.new", dir+"/"+file))
-}
+func (i *Instance) dir() string { return sysfs + "/instances/" + i.Name }
 
 func (i *Instance) setStatusLocked(status string) {
 	i.status = status
-	i.publish("status", status)
+	i.host.publish(i.dir(), "status", fmt.Appendln(nil, status))
 }
 
 // SetStatus changes only the word in sysfs, for example to "starting" or "failed".
@@ -74,10 +75,10 @@ func (i *Instance) Status() string {
 	return i.status
 }
 
-// Cmdline returns the kernel command line of the last load.
+// Cmdline returns the kernel command line of the last load or start.
 func (i *Instance) Cmdline() string {
 	defer i.host.lock()()
-	return i.image.cmdline
+	return i.cmdline
 }
 
 // Calls returns the calls that have succeeded. A kill can have the suffix " before the shim's end", because
@@ -106,6 +107,12 @@ func (i *Instance) Fail(call string, errno error) {
 func (i *Instance) DieWith(words string) {
 	defer i.host.lock()()
 	i.lastWords = words
+}
+
+// Hang makes each kernel ignore the request to halt.
+func (i *Instance) Hang() {
+	defer i.host.lock()()
+	i.hangs = true
 }
 
 // Pause holds one call inside the kernel, with the kexec lock if the call takes that.
@@ -140,33 +147,4 @@ func (i *Instance) awaitResume(call string) {
 	case <-p.resumed:
 	case <-i.host.t.Context().Done():
 	}
-}
-
-// syscall makes a call that needs the instance in one state. It runs effect with the host's mutex.
-func (i *Instance) syscall(call, state string, effect func()) error {
-	kills := strings.HasPrefix(call, "kill")
-	if !kills {
-		free := i.host.kexec.TryLock()
-		if !free {
-			defer i.host.lock()()
-			i.refusals++
-			return unix.EBUSY
-		}
-		defer i.host.kexec.Unlock()
-		time.Sleep(kexecTime)
-	}
-	i.awaitResume(call)
-	defer i.host.lock()()
-	if err := i.failures[call]; err != nil {
-		return err
-	}
-	if i.status != state {
-		return unix.EBUSY
-	}
-	if kills && i.ShimPID() != 0 && unix.Kill(i.ShimPID(), 0) == nil {
-		call += " before the shim's end"
-	}
-	i.calls = append(i.calls, call)
-	effect()
-	return nil
 }

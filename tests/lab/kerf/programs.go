@@ -2,11 +2,15 @@ package kerf
 
 import (
 	"fmt"
+	"io/fs"
 	"net"
 	"net/rpc"
+	"net/rpc/jsonrpc"
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -15,14 +19,15 @@ import (
 	"mknet/tests/lab/netlab"
 )
 
-// socket leads from the programs kerf and mk-shim to the test's process, which has all state.
+// socket leads from the programs to the test's process, which has all state.
 const socket = Dir + "/socket"
 
-// Request is a start of kerf or of mk-shim.
+// Request is a start of kerf, modprobe or mk-shim.
 type Request struct {
-	Args []string
-	Dir  string
-	Shim model.Filtered
+	Args  []string
+	Dir   string
+	Umask fs.FileMode
+	Shim  model.Filtered
 }
 
 // Reply is the result of kerf.
@@ -31,14 +36,15 @@ type Reply struct {
 	Status         int
 }
 
-// Play becomes kerf or mk-shim if the test binary was started by that name, and returns otherwise.
+// Play becomes kerf, modprobe or mk-shim if the test binary was started by that name, and returns otherwise.
 // Call it first in TestMain.
 func Play() {
-	play := map[string]func(*rpc.Client) error{"kerf": playKerf, "mk-shim": playShim}[filepath.Base(os.Args[0])]
+	roles := map[string]func(*rpc.Client) error{"kerf": playKerf, "modprobe": playModprobe, "mk-shim": playShim}
+	play := roles[filepath.Base(os.Args[0])]
 	if play == nil {
 		return
 	}
-	host, err := rpc.Dial("unix", socket)
+	host, err := jsonrpc.Dial("unix", socket)
 	if err == nil {
 		err = play(host)
 	}
@@ -56,6 +62,10 @@ func playKerf(host *rpc.Client) error {
 	if err != nil {
 		return err
 	}
+	umask, err := strconv.ParseUint(os.Getenv("UMASK"), 8, 32)
+	if err != nil {
+		return err
+	}
 	// A signal does not end the real system call either.
 	caught := make(chan os.Signal, 1)
 	signal.Notify(caught, unix.SIGTERM, unix.SIGINT)
@@ -64,12 +74,20 @@ func playKerf(host *rpc.Client) error {
 		_ = os.WriteFile(signalledMark, nil, 0o600) // the test fails without it
 	}()
 	var reply Reply
-	if err := host.Call("Host.Kerf", Request{Args: os.Args[1:], Dir: dir}, &reply); err != nil {
+	if err := host.Call("Host.Kerf", Request{Args: os.Args[1:], Dir: dir, Umask: fs.FileMode(umask)}, &reply); err != nil {
 		return err
 	}
 	fmt.Fprint(os.Stdout, reply.Stdout)
 	fmt.Fprint(os.Stderr, reply.Stderr)
 	os.Exit(reply.Status)
+	return nil
+}
+
+func playModprobe(host *rpc.Client) error {
+	if err := host.Call("Host.Modprobe", Request{Args: os.Args[1:]}, &Reply{}); err != nil {
+		return err
+	}
+	os.Exit(0)
 	return nil
 }
 
@@ -80,12 +98,26 @@ func playShim(host *rpc.Client) error {
 	})
 }
 
-// service has the methods that the two programs call.
+// service has the methods that the programs call.
 type service struct{ host *Host }
 
-// Kerf runs a command of kerf.
+// Kerf runs a command of the mock.
 func (s service) Kerf(req Request, reply *Reply) error {
 	*reply = s.host.runKerf(req)
+	return nil
+}
+
+// Kernel answers a call of the real kerf.
+func (s service) Kernel(c Call, result *Result) error {
+	*result = s.host.answer(c)
+	return nil
+}
+
+// Modprobe loads mk_vnet, or with -r unloads it. All other modules count as loaded.
+func (s service) Modprobe(req Request, _ *Reply) error {
+	if slices.Contains(req.Args, "mk_vnet") {
+		s.host.setVnet(!slices.Contains(req.Args, "-r"))
+	}
 	return nil
 }
 
@@ -114,7 +146,7 @@ func (h *Host) serve() {
 			if err != nil {
 				return
 			}
-			serving.Go(func() { server.ServeConn(conn) })
+			serving.Go(func() { server.ServeCodec(jsonrpc.NewServerCodec(conn)) })
 		}
 	})
 	h.t.Cleanup(func() {

@@ -1,19 +1,14 @@
 package kerf
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
-
-	"mknet/tests/lab/model"
 )
 
 // The exit statuses of kerf.
@@ -23,40 +18,57 @@ const (
 	statusFile   = 3
 )
 
-// verb is a command of kerf. An option is its name, then "," and its letter, then "=" if it takes a value.
+// verb is a command of the mock.
 type verb struct {
-	options  string
+	about    string
+	options  []option
 	instance bool // its argument is an existing instance
 	run      func(*invocation)
 }
 
-// hasEarlyKerf reports whether kerf boots with the verb exec, and sets no console by itself: up to 0.3.0.
-func (h *Host) hasEarlyKerf() bool {
-	return slices.Contains([]model.Version{model.MK2, model.PatchedMK2, model.MK3}, h.version)
-}
-
+// verbs returns the commands of the host's release.
 func (h *Host) verbs() map[string]verb {
-	start := "start"
-	if h.hasEarlyKerf() {
-		start = "exec"
+	pool := options("-c, --cpus TEXT", "-m, --memory TEXT")
+	create := slices.Clone(pool)
+	load := options("-k, --kernel TEXT", "-i, --initrd TEXT", "-c, --cmdline TEXT", "--id INTEGER", "--image TEXT",
+		"--entrypoint TEXT", "--rootfs-dir TEXT")
+	start := options("--id INTEGER")
+	boot := options("--ip TEXT", "--gateway TEXT", "--netmask TEXT", "--nic TEXT", "--hostname TEXT", "--console TEXT")
+	startVerb := "exec"
+	if h.Release >= MK4 {
+		startVerb = "start"
+		boot[len(boot)-1].fallback = h.Release.Console()
 	}
-	const loadOptions = "kernel,k= initrd,i= cmdline,c= image= entrypoint= rootfs-dir= console="
+	if h.Release >= MK6 {
+		create = append(create, options("--static")...)
+		start = slices.Concat(start, boot, options("-a, --attach", "--lockdown [integrity|confidentiality]",
+			"--deny TEXT", "--entrypoint TEXT", "--append TEXT"))
+	} else {
+		load = append(load, boot...)
+		start = append(start, options("--console")...)
+	}
+	if h.Release >= MK7 {
+		create = append(create, options("--cores INTEGER", "--virtio TEXT")...)
+		load = append(load, options("--qcow2 TEXT")...)
+	}
 	return map[string]verb{
-		"--version": {"", false, func(c *invocation) { c.say("kerf, a stand-in for that of %s", h.version.Name) }},
-		"init":      {"cpus= memory=", false, func(*invocation) {}},
-		"create":    {"cpus= memory=", false, func(c *invocation) { h.Create(c.flags.Arg(0)) }},
-		"load":      {loadOptions, true, (*invocation).load},
-		start:       {"", true, (*invocation).start},
-		"kill":      {"force,f", true, (*invocation).kill},
-		"unload":    {"", true, (*invocation).unload},
-		"show":      {"", true, (*invocation).show},
+		"--version": {"", nil, false, func(c *invocation) { c.say("kerf, version %s", h.Release) }},
+		"init":      {"Make the pool.", pool, false, (*invocation).init},
+		"create":    {"Make an instance.", create, false, (*invocation).create},
+		"delete":    {"Remove an instance.", nil, true, (*invocation).delete},
+		"load":      {"Load a kernel. It does not take\n  --lockdown.", load, true, (*invocation).load},
+		startVerb:   {"Boot the kernel.\n\n  --qcow2 is an option of load.", start, true, (*invocation).start},
+		"kill":      {"Halt the kernel.", options("-f, --force"), true, (*invocation).kill},
+		"unload":    {"Unload the kernel.", nil, true, (*invocation).unload},
+		"show":      {"Show an instance.", nil, true, (*invocation).show},
 	}
 }
 
-// invocation is one run of kerf.
+// invocation is one run of the mock.
 type invocation struct {
+	Request
 	Reply
-	dir      string
+	host     *Host
 	flags    *pflag.FlagSet
 	instance *Instance
 }
@@ -66,16 +78,20 @@ func (h *Host) runKerf(req Request) Reply {
 		return Reply{Stderr: "Error: Missing command.\n", Status: statusUsage}
 	}
 	v, known := h.verbs()[req.Args[0]]
-	c := &invocation{dir: req.Dir, flags: newFlags(v.options)}
+	v.options = slices.Concat(v.options, options("-v, --verbose", "--help"))
+	c := &invocation{Request: req, host: h, flags: newFlags(v.options)}
 	err := c.flags.Parse(req.Args[1:])
+	unknown, isUnknown := errors.AsType[*pflag.NotExistError](err)
 	c.instance = h.Instance(c.flags.Arg(0))
 	switch {
 	case !known:
 		c.fail(statusUsage, "No such command '%s'.", req.Args[0])
+	case isUnknown:
+		c.fail(statusUsage, "No such option: --%s", unknown.GetSpecifiedName())
 	case err != nil:
 		c.fail(statusUsage, "%v", err)
-	case c.flags.Changed("help"):
-		c.say("%s", c.flags.FlagUsages())
+	case c.has("help"):
+		c.Stdout = help(req.Args[0], v)
 	case c.flags.NArg() > 1:
 		c.fail(statusUsage, "Got unexpected extra argument (%s)", c.flags.Arg(1))
 	case v.instance && c.instance == nil:
@@ -86,29 +102,20 @@ func (h *Host) runKerf(req Request) Reply {
 	return c.Reply
 }
 
-func newFlags(options string) *pflag.FlagSet {
-	flags := pflag.NewFlagSet("kerf", pflag.ContinueOnError)
-	flags.SetOutput(io.Discard)
-	for option := range strings.FieldsSeq(options + " verbose,v help") {
-		names, takesValue := strings.CutSuffix(option, "=")
-		name, letter, _ := strings.Cut(names, ",")
-		if takesValue {
-			flags.StringP(name, letter, "", "")
-		} else {
-			flags.BoolP(name, letter, false, "")
-		}
-	}
-	return flags
-}
+func (c *invocation) has(option string) bool { return c.flags.Changed(option) }
 
-func (c *invocation) option(name string) string { return c.flags.Lookup(name).Value.String() }
+// option returns an option's value. It is empty if this verb or release has no such option.
+func (c *invocation) option(name string) string {
+	value, _ := c.flags.GetString(name)
+	return value
+}
 
 func (c *invocation) path(option string) string {
 	path := c.option(option)
 	if path == "" || filepath.IsAbs(path) {
 		return path
 	}
-	return filepath.Join(c.dir, path)
+	return filepath.Join(c.Dir, path)
 }
 
 func (c *invocation) say(format string, args ...any) { c.Stdout += fmt.Sprintf(format, args...) + "\n" }
@@ -118,107 +125,24 @@ func (c *invocation) fail(status int, format string, args ...any) {
 	c.Status = status
 }
 
-// report prints the result of a system call. An error has the form of Python's OSError.
-func (c *invocation) report(err error, success, failure string) {
-	errno, failed := errors.AsType[unix.Errno](err)
-	if !failed {
-		c.say("✓ %s successfully", success)
-		return
+// call calls the kernel for the instance. It prints an error in the form of Python's OSError.
+func (c *invocation) call(call Call, failure string) (string, unix.Errno) {
+	if c.instance != nil {
+		call.ID = c.instance.ID
 	}
-	text := errno.Error()
-	c.fail(statusFailed, "%s: [Errno %d] %s", failure, int(errno), strings.ToUpper(text[:1])+text[1:])
+	result := c.host.answer(call)
+	if result.Errno != 0 {
+		text := result.Errno.Error()
+		c.fail(statusFailed, "%s: [Errno %d] %s", failure, int(result.Errno), strings.ToUpper(text[:1])+text[1:])
+	}
+	return result.Text, result.Errno
 }
 
-// change makes a system call, after kerf's own look at the state.
-func (c *invocation) change(call, state string, effect func(), success, failure string) {
-	if status := c.instance.Status(); status != state {
-		c.fail(statusFailed, "Current status: '%s' (expected: '%s')", status, state)
-		return
+// expect is kerf's own look at the state, before a call.
+func (c *invocation) expect(states ...string) bool {
+	status := c.instance.Status()
+	if !slices.Contains(states, status) {
+		c.fail(statusFailed, "Current status: '%s' (expected: '%s')", status, states[0])
 	}
-	c.report(c.instance.syscall(call, state, effect), success, failure)
-}
-
-func (c *invocation) load() {
-	loaded := image{initrd: c.path("initrd"), root: c.path("rootfs-dir")}
-	if c.option("kernel") == "" || (loaded.root != "" && c.option("entrypoint") == "") {
-		c.fail(statusUsage, "load needs --kernel, and --rootfs-dir needs --entrypoint")
-		return
-	}
-	if name := c.option("image"); name != "" {
-		loaded.root = Dir + "/images/" + name
-	}
-	for _, path := range []string{c.path("kernel"), loaded.initrd, loaded.root} {
-		if _, err := os.Stat(path); path != "" && err != nil {
-			c.fail(statusFile, "'%s' does not exist", path)
-			return
-		}
-	}
-	loaded.cmdline = c.cmdline(loaded.root != "")
-	if c.flags.Changed("verbose") {
-		c.say("Command line: %s", loaded.cmdline)
-	}
-	i := c.instance
-	err := i.syscall("load", "ready", func() {
-		i.image = loaded
-		i.setStatusLocked("loaded")
-	})
-	c.report(err, "Kernel loaded", "kexec_file_load failed")
-	if errors.Is(err, unix.EBUSY) { // kerf says that also if only the lock was taken
-		c.Stderr += fmt.Sprintf("Note: Instance '%s' already has a kernel loaded.\n", i.Name)
-	}
-}
-
-// cmdline appends kerf's words to those of the user, also behind a "--". It never adds "rw".
-func (c *invocation) cmdline(hasRoot bool) string {
-	line := c.option("cmdline")
-	console := c.option("console")
-	switch {
-	case c.instance.host.hasEarlyKerf():
-	case strings.Contains(" "+line, " console="):
-		console = ""
-	default:
-		console = cmp.Or(console, "mktty0")
-	}
-	if hasRoot {
-		line += " " + daxfsRoot + " init=/init kerf.entrypoint=" + cmp.Or(c.option("entrypoint"), "/bin/sh")
-	}
-	if console != "" {
-		line += " console=" + console
-	}
-	return strings.TrimSpace(line)
-}
-
-func (c *invocation) start() {
-	failure := fmt.Sprintf("Failed to start instance '%s'", c.instance.Name)
-	if c.instance.host.hasEarlyKerf() {
-		failure = "reboot syscall failed"
-	}
-	c.change("start", "loaded", c.instance.bootLocked, "Boot command executed", failure)
-}
-
-func (c *invocation) kill() {
-	call := "kill"
-	if c.flags.Changed("force") {
-		call += " --force"
-	}
-	cut := func() { c.instance.boot.cutPower() }
-	c.change(call, "active", cut, "Shutdown command executed", "reboot syscall failed")
-}
-
-func (c *invocation) unload() {
-	free := func() { c.instance.setStatusLocked("ready") }
-	c.change("unload", "loaded", free, "Kernel unloaded", "kexec_file_unload failed")
-}
-
-func (c *invocation) show() {
-	i := c.instance
-	c.say("Instance: %s\n  ID:              %d\n  Status:          %s", i.Name, i.ID, i.Status())
-	if i.Status() == "ready" {
-		return
-	}
-	line := i.Cmdline()
-	if i.host.hasEarlyKerf() {
-		line = `"` + line + `"` // as in /proc/kimage
-	}
-	c.say("\n  Kernel Image:\n    Cmdline         %s", line)
+	return c.Status == 0
 }

@@ -51,13 +51,14 @@ type run struct {
 	node   *node.Node
 	dir    string
 	env    []string
-	result result // after ends
+	steps  []string // those that the check must play
+	result result   // after ends
 }
 
 func newRun(t *testing.T, n *node.Node, env ...string) *run {
 	dir, err := os.MkdirTemp(n.Dir, "check-")
 	netlab.Must(t, err)
-	return &run{t: t, node: n, dir: dir, env: append([]string{"VM=" + dir, "AGENT=" + n.Agent}, env...)}
+	return &run{t: t, node: n, dir: dir, steps: stepNames, env: append([]string{"VM=" + dir, "AGENT=" + n.Agent}, env...)}
 }
 
 func (r *run) arguments(more ...string) []string {
@@ -134,7 +135,7 @@ func (r *run) ends(statuses ...int) *run {
 	for _, s := range r.result.Steps {
 		names = append(names, s.Name)
 	}
-	if !slices.Equal(names, stepNames) || r.result.Passed != (status == 0) {
+	if !slices.Equal(names, r.steps) || r.result.Passed != (status == 0) {
 		r.t.Fatalf("the result with the status %d is %+v", status, r.result)
 	}
 	return r
@@ -144,7 +145,7 @@ func (r *run) ends(statuses ...int) *run {
 func (r *run) passes() {
 	r.t.Helper()
 	r.ends(0)
-	for _, name := range stepNames {
+	for _, name := range r.steps {
 		r.want(name, "passed")
 	}
 	if min(r.result.BootSeconds, r.result.MegabitsPerSecond, r.result.RoundTripMilliseconds) <= 0 {
@@ -154,7 +155,7 @@ func (r *run) passes() {
 
 func (r *run) want(name, verdict string, words ...string) {
 	r.t.Helper()
-	got := r.result.Steps[slices.Index(stepNames, name)]
+	got := r.result.Steps[slices.Index(r.steps, name)]
 	if got.Verdict != verdict {
 		r.t.Errorf("the step %s has the verdict %q, want %q", name, got.Verdict, verdict)
 	}

@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"mknet/tests/lab/kerf"
-	"mknet/tests/lab/model"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/suite"
@@ -88,8 +87,8 @@ func TestEachStepFindsItsBug(t *testing.T) {
 		})
 		r := newRun(t, n, "PLANTED="+b.name, "BOOT="+b.boot)
 		if b.onKerf {
-			h := kerf.New(t, n, model.MK5)
-			return r.startCommand(h.Command(r.arguments(h.Create("web").Name, "--kerf", "--kernel", h.Kernel)...))
+			h := kerf.New(t, n, kerf.Since(t, kerf.MK5))
+			return r.startCommand(h.Command(r.arguments(h.Create(t, "web").Name, "--kerf", "--kernel", h.Kernel)...))
 		}
 		return r.start("--step-timeout", "20s")
 	}

@@ -1,17 +1,18 @@
 package child
 
 import (
+	"slices"
 	"syscall"
 	"testing"
 
-	"mknet/tests/lab/model"
+	"mknet/tests/lab/kerf"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/process"
 )
 
 func TestKerfCleanup(t *testing.T) {
-	h := newKerfHost(t, node.New(t), model.MK3)
+	h := newKerfHost(t, node.New(t), kerf.Since(t, kerf.MK5))
 
 	t.Run("unload fails", func(t *testing.T) {
 		r := h.create(t)
@@ -31,7 +32,10 @@ func TestKerfCleanup(t *testing.T) {
 		r.left("active", "load", "start")
 		r.instance.Fail("kill", nil)
 		r.next().job("exit 7").ends(7)
-		r.leftAfterJobs(2)
+		if calls := r.instance.Calls(); !slices.Equal(calls[:5], []string{"load", "start", "kill", "unload", "load"}) {
+			t.Errorf("kerf has done %q, want a plain kill after the forced one has failed", calls)
+		}
+		r.leftNothing()
 	})
 	t.Run("the user starts and replaces a leftover", func(t *testing.T) {
 		r := h.create(t)
@@ -40,7 +44,7 @@ func TestKerfCleanup(t *testing.T) {
 		r.job("exit 0").ends(125, "warning: the cleanup", panicWords)
 		r.instance.Fail("unload", nil)
 		r.instance.DieWith("")
-		h.shell(t, "kerf exec "+r.name)
+		h.shell(t, "kerf start "+r.name)
 		r.next().idle().ends(125, "runs already")
 		r.instance.Halt()
 		h.shell(t, "kerf unload "+r.name+"; "+userLoads+r.name+userIdentity)

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"mknet/tests/lab/model"
+	"mknet/tests/lab/kerf"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/process"
@@ -14,9 +14,8 @@ import (
 
 const panicWords = "Kernel panic - not syncing: No working init found."
 
-// The kerf of mk3 sets no console by itself.
 func TestKerfConsole(t *testing.T) {
-	h := newKerfHost(t, node.New(t), model.MK3)
+	h := newKerfHost(t, node.New(t), kerf.Since(t, kerf.MK5))
 
 	t.Run("a failed boot", func(t *testing.T) {
 		r := h.create(t)
@@ -69,8 +68,8 @@ func TestKerfConsole(t *testing.T) {
 	t.Run("the user's own console", func(t *testing.T) {
 		r := h.create(t)
 		r.instance.DieWith(panicWords)
-		r.job("exit 0", "--console=ttyS0").ends(125, "only with console=mktty0")
-		if cmdline := r.instance.Cmdline(); strings.Contains(cmdline, "mktty") {
+		r.job("exit 0", "--console=ttyS0").ends(125, "only if it is kerf's default console")
+		if cmdline := r.instance.Cmdline(); strings.Contains(cmdline, h.Release.Console()) {
 			t.Errorf("the command line is %q", cmdline)
 		}
 	})

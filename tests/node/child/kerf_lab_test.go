@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"mknet/tests/lab/kerf"
-	"mknet/tests/lab/model"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/process"
@@ -22,8 +21,8 @@ type kerfHost struct {
 	instances int
 }
 
-func newKerfHost(t *testing.T, n *node.Node, version model.Version) *kerfHost {
-	return &kerfHost{Host: kerf.New(t, n, version), node: n}
+func newKerfHost(t *testing.T, n *node.Node, release kerf.Release) *kerfHost {
+	return &kerfHost{Host: kerf.New(t, n, release), node: n}
 }
 
 // shell runs the user's own commands.
@@ -41,10 +40,10 @@ type kerfRun struct {
 	instance *kerf.Instance
 }
 
-// create prepares a run on a new instance.
-func (h *kerfHost) create(t *testing.T) *kerfRun {
+// create prepares a run on a new instance, with more options of kerf create.
+func (h *kerfHost) create(t *testing.T, options ...string) *kerfRun {
 	h.instances++
-	return h.runOn(t, h.Create(fmt.Sprint("web", h.instances)))
+	return h.runOn(t, h.Create(t, fmt.Sprint("web", h.instances), options...))
 }
 
 func (h *kerfHost) runOn(t *testing.T, i *kerf.Instance) *kerfRun {
@@ -107,10 +106,28 @@ func (r *kerfRun) left(status string, calls ...string) {
 func (r *kerfRun) leftAfterJobs(boots int) {
 	r.t.Helper()
 	calls := strings.Join(r.instance.Calls(), " ") + " "
-	if !regexp.MustCompile(fmt.Sprintf("^(load start (kill )?unload ){%d}$", boots)).MatchString(calls) {
+	if !regexp.MustCompile(fmt.Sprintf("^(load start (kill --force )?unload ){%d}$", boots)).MatchString(calls) {
 		r.t.Errorf("kerf has done %q, want %d complete boots", calls, boots)
 	}
 	r.leftNothing()
+}
+
+// paste runs a piece of advice: the words of the last message that match the pattern.
+func (r *kerfRun) paste(pattern string) {
+	r.t.Helper()
+	advice := regexp.MustCompile(pattern).FindString(r.read("stderr"))
+	if advice == "" {
+		r.t.Fatalf("child run gives no advice like %q", pattern)
+	}
+	r.host.shell(r.t, advice)
+}
+
+// refused checks that the run has ended with these words, before any call for the instance.
+func (r *kerfRun) refused(words ...string) *kerfRun {
+	r.t.Helper()
+	r.ends(125, words...)
+	r.left("ready")
+	return r
 }
 
 // lacks checks that neither output has the words, nor a token.

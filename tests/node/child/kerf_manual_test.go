@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"mknet/tests/lab/kerf"
-	"mknet/tests/lab/model"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/suite"
@@ -27,10 +26,16 @@ chmod +x $root/usr/sbin/nginx`
 
 func TestKerfExamplesServeAPage(t *testing.T) {
 	suite.Slow(t)
-	h := newKerfHost(t, node.New(t), model.MK5)
-	h.node.StartNames(t)
+	n := node.New(t)
+	n.StartNames(t)
+	// The manual's first example makes the instance, and tests/node/check runs it.
+	t.Run("vsock", func(t *testing.T) { runKerfExamples(t, newKerfHost(t, n, kerf.Since(t, kerf.MK5))) })
+	t.Run("NIC", func(t *testing.T) { runKerfExamples(t, newKerfHost(t, n, kerf.Since(t, kerf.MK7)), withNIC) })
+}
+
+func runKerfExamples(t *testing.T, h *kerfHost, options ...string) {
 	h.shell(t, manualFiles)
-	h.Create("web") // the first example does that, and tests/node/check runs it
+	h.Create(t, "web", options...)
 	manual, err := os.ReadFile("../../../docs/multikernel.md")
 	netlab.Must(t, err)
 	examples := regexp.MustCompile("```sh\n([^`]*child run [^`]*--kerf[^`]*)```").FindAllSubmatch(manual, -1)
@@ -56,15 +61,4 @@ func TestKerfExamplesServeAPage(t *testing.T) {
 		r.interrupt()
 		r.leftAfterJobs(i + 1)
 	}
-}
-
-func TestKerfStartsAnInitOnlyAsRoot(t *testing.T) {
-	h := newKerfHost(t, node.New(t), model.MK5)
-	h.shell(t, manualFiles+"\nmknetd child initrd --module ./daxfs.ko >child.cpio")
-	options := []string{"--initrd=child.cpio", "--image=nginx:latest"}
-	h.create(t).load(nil, options).ends(125, "--user root")
-	// The model has no vsock for an agent beside an init. So the image lacks one, and the agent only looks for it.
-	allowed := h.create(t).load([]string{"--user", "root"}, options)
-	allowed.ends(125)
-	netlab.Contains(t, allowed.read("stdout"), `init "/init" of the root file system`)
 }

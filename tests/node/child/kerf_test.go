@@ -6,14 +6,14 @@ import (
 	"syscall"
 	"testing"
 
-	"mknet/tests/lab/model"
+	"mknet/tests/lab/kerf"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/process"
 )
 
 func TestKerf(t *testing.T) {
-	h := newKerfHost(t, node.New(t), model.MK5)
+	h := newKerfHost(t, node.New(t), kerf.Since(t, kerf.MK5))
 
 	t.Run("each job has a boot of its own", func(t *testing.T) {
 		const script = "busybox cat /proc/sys/kernel/random/boot_id; exit 4"
@@ -28,8 +28,8 @@ func TestKerf(t *testing.T) {
 	})
 	t.Run("the user's command line and SIGKILL", func(t *testing.T) {
 		r := h.create(t).idle("-c", "quiet -- busybox sleep 600").online()
-		want := `^console=mktty0 sysctl.kernel.printk=4 ` +
-			`mknet.sandbox=web\d mknet.generation=\w+ mknet.token=[0-9a-f]{64} ` +
+		want := `^mk-agent.multikernel=1 rdinit=/mknet/mk-agent sysctl.kernel.printk=4 console=` + h.Release.Console() +
+			` mknet.sandbox=web\d mknet.generation=\w+ mknet.token=[0-9a-f]{64} ` +
 			`mknet.listen=vsock://any:1022\?transport=multikernel quiet -- busybox sleep 600$`
 		if cmdline := r.instance.Cmdline(); !regexp.MustCompile(want).MatchString(cmdline) {
 			t.Errorf("the command line is %q", cmdline)
@@ -37,7 +37,7 @@ func TestKerf(t *testing.T) {
 		parent := supervisor(t, r.vm)
 		netlab.Must(t, syscall.Kill(-r.Cmd.Process.Pid, syscall.SIGKILL))
 		awaitEnd(t, "the supervisor", parent)
-		r.left("ready", "load", "start", "kill", "unload")
+		r.left("ready", "load", "start", "kill --force", "unload")
 	})
 	t.Run("a paused shim, a killed shim and a crash", func(t *testing.T) {
 		r := h.create(t).idle().online()
@@ -68,7 +68,7 @@ func TestKerf(t *testing.T) {
 		awaitEnd(t, "the shim", r.instance.ShimPID())
 		r.instance.SetStatus("active")
 		r.ends(143)
-		r.left("ready", "load", "start", "kill", "unload")
+		r.left("ready", "load", "start", "kill --force", "unload")
 	})
 	t.Run("start fails", func(t *testing.T) {
 		r := h.create(t)
@@ -84,20 +84,8 @@ func TestKerf(t *testing.T) {
 	})
 }
 
-func TestKerfOfOlderReleases(t *testing.T) {
-	n := node.New(t)
-	for _, version := range []model.Version{model.MK2, model.MK3, model.MK4} {
-		t.Run(version.Name, func(t *testing.T) {
-			r := newKerfHost(t, n, version).create(t)
-			r.instance.Fail("kill", syscall.ETIMEDOUT)
-			r.idle().online().interrupt()
-			r.left("ready", "load", "start", "kill --force", "unload")
-		})
-	}
-}
-
 func TestKerfIsChecked(t *testing.T) {
-	h := newKerfHost(t, node.New(t), model.MK5)
+	h := newKerfHost(t, node.New(t), kerf.Since(t, kerf.MK5))
 
 	t.Run("bad input", func(t *testing.T) {
 		r := h.create(t)
@@ -119,23 +107,6 @@ func TestKerfIsChecked(t *testing.T) {
 		r.ends(4, "Command line: ", "mknet.token=HIDDEN ")
 		r.lacks("second network")
 	})
-	t.Run("the link of a virtio NIC", func(t *testing.T) {
-		r := h.create(t)
-		link := "mk-" + r.name + "-0"
-		netlab.Run(t, "ip", "link", "add", link, "type", "veth", "peer", "name", "child-end")
-		defer netlab.Run(t, "ip", "link", "del", link)
-		r.job("exit 4").ends(125, link+" may give the child a second network", "--share-network")
-		r.left("ready")
-		r.next().load([]string{"--share-network", "--exec", "busybox false"}, nil).ends(1)
-
-		list := node.Keys{"entries": []string{"example.org"}}
-		for status, keys := range map[int]node.Keys{125: {"device": link}, 4: {"device": link, "list": list}} {
-			nic := h.node.AddWorkload(t, "netdev", "nic", keys)
-			r.next().job("exit 4").ends(status)
-			netlab.Must(t, nic.CNI(t, h.node, "DEL"))
-			netlab.Run(t, "tc", "qdisc", "del", "dev", link, "clsact")
-		}
-	})
 	t.Run("a PCI device", func(t *testing.T) {
 		r := h.create(t)
 		tree := "/sys/fs/multikernel/instances/" + r.name + "/device_tree"
@@ -147,7 +118,7 @@ func TestKerfIsChecked(t *testing.T) {
 
 // Root in such a child controls the host.
 func TestKerfChildIsRootOnlyOnRequest(t *testing.T) {
-	h := newKerfHost(t, node.New(t), model.MK5)
+	h := newKerfHost(t, node.New(t), kerf.Since(t, kerf.MK5))
 	const command = "busybox grep -e Uid -e NoNewPrivs /proc/self/status"
 	for _, c := range []struct {
 		flags     []string

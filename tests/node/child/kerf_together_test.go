@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"mknet/tests/lab/kerf"
-	"mknet/tests/lab/model"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/process"
@@ -59,7 +58,7 @@ func (r *kerfRun) awaitRefusal() {
 }
 
 func TestKerfChildrenTogether(t *testing.T) {
-	h := newKerfHost(t, node.New(t), model.MK5)
+	h := newKerfHost(t, node.New(t), kerf.Since(t, kerf.MK5))
 
 	t.Run("eight start and end at once", func(t *testing.T) {
 		var runs []*kerfRun
@@ -102,9 +101,21 @@ func TestKerfChildrenTogether(t *testing.T) {
 		finish := r.userLoading()
 		r.idle().awaitRefusal()
 		finish()
-		r.ends(125, "already has a kernel")
+		r.ends(125, "has a kernel already")
 		r.lacks("the kernel was busy")
 		r.left("loaded", "load")
+	})
+	t.Run("the user's kerf has the kernel's lock beside a leftover", func(t *testing.T) {
+		r := h.create(t)
+		r.instance.Fail("unload", syscall.EIO)
+		r.job("exit 0").ends(0, "warning: the cleanup")
+		r.instance.Fail("unload", nil)
+		finish := h.create(t).userLoading()
+		next := r.next().job("exit 7")
+		next.awaitRefusal() // since mk6, already kerf show needs the lock
+		finish()
+		next.ends(7)
+		next.leftAfterJobs(2)
 	})
 	t.Run("Ctrl-C in the queue, and a second run on the instance", func(t *testing.T) {
 		holder := h.create(t)
