@@ -179,9 +179,16 @@ def may_boot_a_kernel() -> bool:
     return any(int(capabilities, 16) & (1 << CAP_SYS_BOOT) for _, capabilities in rows)
 
 
+def refuse_vsock(event: str, arguments: tuple[object, ...]) -> None:
+    """Keep `kerf exec` from the machine's own vsock. Python calls this before it makes a socket."""
+    if event == "socket.__new__" and arguments[1] == socket.AF_VSOCK:
+        raise OSError(errno.EAFNOSUPPORT, "the stand-in kernel has no vsock for kerf")
+
+
 def main() -> None:
     if may_boot_a_kernel():
         sys.exit("harness.py: with CAP_SYS_BOOT, kerf could reach this machine's kernel")
+    sys.addaudithook(refuse_vsock)
     kernel = Kernel(Path(sys.argv[1]))
     replace_system_calls(kernel)
     replace_images(kernel)

@@ -45,6 +45,13 @@ func TestKerfDevicesAreChecked(t *testing.T) {
 		r.paste(`kerf kill .*`)
 		r.left("ready", "load", "start", "kill --force", "unload")
 	})
+	t.Run("no ring, and --share-network", func(t *testing.T) {
+		r := h.create(t, withNIC, "--static")
+		command := []string{"-c", "-- busybox true"}
+		r.load([]string{"--share-network"}, command).refused("leave out --share-network")
+		r.next().idle(command...).ends(0)
+		r.left("ready", "load", "start", "unload")
+	})
 	t.Run("two NICs", func(t *testing.T) {
 		r := h.create(t, "--virtio=net,net").idle().refused("second virtio NIC", "--share-network")
 		r.next().wantLink("mkn0", "--share-network")

@@ -238,6 +238,13 @@ exec busybox httpd -f -h /etc
 END
 chmod +x lease init`
 
+// awaitWarning checks that a run without a shim has said, by the time of the boot, what cannot work.
+func (r *kerfRun) awaitWarning(words ...string) {
+	r.t.Helper()
+	r.await("stderr", "on its NIC", 1)
+	netlab.Contains(r.t, r.read("stderr"), append(words, "no exit status", "the first signal cuts the power")...)
+}
+
 func TestKerfChildWithoutAShim(t *testing.T) {
 	h := newNICHost(t)
 
@@ -246,7 +253,7 @@ func TestKerfChildWithoutAShim(t *testing.T) {
 		h.shell(t, dhcpImage)
 		r := h.create(t, withNIC).with("--user", "root", "--allow", "a.test:80/tcp", "-p", "8080:80", "--",
 			"--kernel=vmlinuz", "--image=plain", "--entrypoint=/init")
-		r.await("stderr", "no exit status, and the first signal cuts the power", 1)
+		r.awaitWarning("no mk-agent")
 		if page := download(t, r, "http://127.0.0.1:8080/"); string(page) != "a page\n" {
 			t.Errorf("the child serves %q", page)
 		}
@@ -262,7 +269,7 @@ func TestKerfChildWithoutAShim(t *testing.T) {
 		script := tour() + "busybox grep -e Uid -e NoNewPrivs /proc/self/status >/tmp/status; busybox httpd -f -h /tmp"
 		h.shell(t, `mknetd child initrd --add "$(command -v busybox)=/bin/busybox" -- busybox sh -c '`+script+`' >tour.cpio`)
 		r = r.next().load([]string{"--allow", "a.test:80/tcp", "-p", "8080:80"}, []string{"--initrd=tour.cpio"})
-		r.await("stderr", "no console, child run gets no exit status, and the first signal cuts the power", 1)
+		r.awaitWarning("--static", "no console")
 		netlab.Contains(t, string(download(t, r, "http://127.0.0.1:8080/status")), "Uid:\t65534\t", "NoNewPrivs:\t1")
 		h.wantTour(t)
 		if r.instance.ShimPID() != 0 || strings.Contains(r.read("stdout"), "Kernel") {
@@ -270,10 +277,5 @@ func TestKerfChildWithoutAShim(t *testing.T) {
 		}
 		r.interrupt()
 		r.left("ready", "load", "start", "kill --force", "unload")
-	})
-	t.Run("a command that ends, without a ring", func(t *testing.T) {
-		r := h.create(t, withNIC, "--static").idle("-c", "-- busybox true")
-		r.ends(0)
-		r.left("ready", "load", "start", "unload")
 	})
 }

@@ -60,6 +60,7 @@ func (h *kerfHost) testOptionsFindTheirVerb(t *testing.T) {
 		options = append([]string{"--lockdown", "integrity", "--append=loglevel=7"}, options...)
 		words = append(words, " lockdown=integrity", " loglevel=7")
 		h.create(t).idle("-c", "-- busybox true", "--lockdown=integrity").refused("--lockdown", "behind the --")
+		h.create(t).idle("--append=-- busybox true").refused("the -- of --append")
 		h.create(t).idle("--attach").refused("--attach")
 	}
 	r := h.create(t).job("busybox cat /proc/cmdline", options...)

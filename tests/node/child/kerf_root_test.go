@@ -9,16 +9,16 @@ import (
 	"mknet/tests/lab/node"
 )
 
-// foreignFiles makes an image and an initramfs without mk-agent, and mknet's initramfs with another /init.
+// foreignFiles makes an image and an initramfs without mk-agent, and that initramfs with mknet's addition.
 // Each of these inits prints its user.
 var foreignFiles = netlab.CopyBusybox("images/own") + `
 printf '#!/bin/busybox sh\necho "init runs as $(/bin/busybox id -u)"\n' >images/own/init
 chmod +x images/own/init
 pack() { (cd "$1"; find . | cut -c3- | grep . | cpio --quiet -o -H newc); }
 pack images/own >foreign.cpio
-mkdir mixed
-cpio --quiet -id -D mixed <any.cpio
-cp --remove-destination images/own/init mixed/init
+cp -a images/own mixed
+ln -s busybox mixed/bin/sh
+mknetd child initrd --append | gzip -d | cpio --quiet -id -D mixed
 pack mixed >mixed.cpio`
 
 // Root in a child controls the host, and only mk-agent starts a program as another user.
@@ -49,6 +49,11 @@ func TestKerfStartsAnInitOnlyAsRoot(t *testing.T) {
 		r := h.create(t).job("echo job runs as $(busybox id -u)", "--initrd=mixed.cpio")
 		r.ends(0)
 		netlab.Contains(t, r.read("stdout"), "job runs as 65534")
+	})
+	t.Run("another /init beside the agent, and no job", func(t *testing.T) {
+		r := h.create(t).idle("--initrd=mixed.cpio")
+		r.ends(125, "--user root")
+		r.lacks("init runs")
 	})
 	t.Run("an image behind the agent", func(t *testing.T) {
 		r := h.create(t).idle(strings.Fields(image)...)
