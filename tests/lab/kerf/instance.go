@@ -6,8 +6,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/u-root/u-root/pkg/dt"
-
 	"mknet/tests/lab/netlab"
 )
 
@@ -22,7 +20,6 @@ type Instance struct {
 	hasRing bool         // vsock, the console and a request to halt all need it
 	nics    []*nic
 	network *netlab.Namespace
-	tree    *dt.Node
 
 	status  string
 	image   image  // the last one

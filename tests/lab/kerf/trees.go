@@ -127,18 +127,18 @@ func (h *Host) createLocked(name string, request *dt.Node) error {
 		}
 	}
 	wanted := find(request, "resources")
-	i.tree = branch("", dt.NewNode("resources", dt.WithProperty(
+	tree := branch("", dt.NewNode("resources", dt.WithProperty(
 		property(wanted, "cpus", "cpus"),
 		dt.PropertyU64("memory-base", poolBase),
 		property(wanted, "memory-bytes", "memory-bytes"),
 	)))
-	i.tree.Properties = []dt.Property{
+	tree.Properties = []dt.Property{
 		dt.PropertyString("compatible", "multikernel-v1"),
 		dt.PropertyString("model", name),
 		dt.PropertyU32("id", uint32(i.ID)),
 	}
 	h.instances = append(h.instances, i)
-	h.publish(i.dir(), "device_tree", flatten(i.tree))
+	h.publish(i.dir(), "device_tree", flatten(tree))
 	h.publish(i.dir(), "id", fmt.Appendln(nil, i.ID))
 	i.setStatusLocked("ready")
 	return i.makeNetworkLocked()

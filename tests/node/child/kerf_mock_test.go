@@ -42,22 +42,30 @@ func TestKerfByHand(t *testing.T) {
 		{"7", load, 1, "^Error: Instance 'web' already has a kernel"},
 		{all, "kerf delete web", 1, "Cannot delete"},
 		{all, "kerf kill --force web; kerf unload web; ! " + record, 0, "No such file"},
-		{all, load + "--rootfs-dir=images --entrypoint=/app; kerf show web; kerf unload web", 0,
-			`Cmdline +"?rootfstype=daxfs rootflags=phys=\w+,size=\d+ init=/.kerf-init kerf.entrypoint=/app`},
-		{"67", load + "-c '-- init'; umask 077; kerf start web -v --append=a --ip=dhcp --lockdown=integrity; " + record, 0,
-			`(?s)Command line: -- init a ip=dhcp console=CONSOLE lockdown=integrity\n.*600`},
+		{
+			all, load + "--rootfs-dir=images --entrypoint=/app; kerf show web; kerf unload web", 0,
+			`Cmdline +"?rootfstype=daxfs rootflags=phys=\w+,size=\d+ init=/.kerf-init kerf.entrypoint=/app`,
+		},
+		{
+			"67", load + "-c '-- init'; umask 077; kerf start web -v --append=a --ip=dhcp --lockdown=integrity; " + record, 0,
+			`(?s)Command line: -- init a ip=dhcp console=CONSOLE lockdown=integrity\n.*600`,
+		},
 		{"67", "cat " + kerf.RecordsDir + "/1.json", 0, `(?s)"last_run".*"cmdline": ?"-- init a `},
 		{"67", "kerf kill --force web; kerf unload web", 0, "unloaded"},
 		{"5", create + "fixed --static", 2, "No such option: --static"},
 		{"56", create + "nic --virtio=net", 2, "No such option: --virtio"},
 		{"7", create + "nic --virtio=net:eth0", 2, "--virtio"},
 		{"7", create + "a-long-name --virtio=blk,net; ip -br link", 0, `\nmk-a-long-na-1@\S+ +DOWN`},
-		{"7", create + "routed --virtio=net:198.51.100.50; ip route; sysctl net.ipv4.conf.mk-routed-0.proxy_arp", 0,
-			`(?s)198.51.100.50 dev mk-routed-0.*proxy_arp = 1`},
+		{
+			"7", create + "routed --virtio=net:198.51.100.50; ip route; sysctl net.ipv4.conf.mk-routed-0.proxy_arp", 0,
+			`(?s)198.51.100.50 dev mk-routed-0.*proxy_arp = 1`,
+		},
 		{"7", "kerf delete routed; ip link show mk-routed-0", 1, "does not exist"},
 		{"7", "modprobe -r mk_vnet; " + create + "late --virtio=net:198.51.100.51", 0, "Note: 198.51.100.51 is not routed"},
-		{all, "cat /sys/fs/multikernel/overlays/tx_1/status; kerf delete web; ls /sys/fs/multikernel/instances/web", 2,
-			"(?s)applied.*No such file"},
+		{
+			all, "cat /sys/fs/multikernel/overlays/tx_1/status; kerf delete web; ls /sys/fs/multikernel/instances/web", 2,
+			"(?s)applied.*No such file",
+		},
 	}
 	n := node.Prepare(t)
 	for _, release := range []kerf.Release{kerf.MK5, kerf.MK6, kerf.MK7} {
