@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -76,10 +77,10 @@ func (h *Host) call(c Call) (text string, err error) {
 // kimage returns /proc/kimage, which exists up to mk5.
 func (h *Host) kimage() string {
 	defer h.lock()()
-	table := fmt.Sprintf("MK_ID  Cmdline\n-----  %s\n", slices.Repeat([]byte("-"), 4096))
+	table := fmt.Sprintf("MK_ID  Type        Cmdline\n-----  ----------  %s\n", strings.Repeat("-", 4096))
 	for _, i := range h.instances {
 		if i.status != "ready" {
-			table += fmt.Sprintf("%-5d  \"%s\"\n", i.ID, i.image.cmdline)
+			table += fmt.Sprintf("%-5d  KEXEC_FILE  \"%s\"\n", i.ID, i.image.cmdline)
 		}
 	}
 	return table

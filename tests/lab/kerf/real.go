@@ -35,7 +35,9 @@ cd "$0"
 cp -r "$1/src/kerf" real/
 echo 'not played' >real/kerf/data/kerf-init
 mkdir -p hardware/system/node/node0
-for cpu in $(seq 0 $(($2 - 1))); do mkdir -p hardware/system/cpu/cpu$cpu/topology hardware/system/node/node0/cpu$cpu; done
+for cpu in $(seq 0 $(($2 - 1))); do
+	mkdir -p hardware/system/cpu/cpu$cpu/topology hardware/system/node/node0/cpu$cpu
+done
 echo "0-$(($2 - 1))" >hardware/system/node/node0/cpulist
 echo 'MemTotal: 16777216 kB' >hardware/meminfo
 : >hardware/iomem`

@@ -68,7 +68,8 @@ func TestKerfDevicesAreChecked(t *testing.T) {
 	})
 	t.Run("kerf's routed form, on a link whose predecessor had a list", func(t *testing.T) {
 		r := h.create(t, withNIC)
-		old := h.node.AddWorkload(t, "netdev", "old", node.Keys{"device": r.link(), "list": node.Keys{"entries": []string{"a.test"}}})
+		list := node.Keys{"entries": []string{"a.test"}}
+		old := h.node.AddWorkload(t, "netdev", "old", node.Keys{"device": r.link(), "list": list})
 		h.shell(t, "kerf delete "+r.name)
 		r = again(r, withNIC+":198.51.100.50").idle().refused("198.51.100.50", "a plain --virtio=net")
 		netlab.Must(t, old.CNI(t, h.node, "DEL"))
