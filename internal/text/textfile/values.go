@@ -93,6 +93,8 @@ func checkKeys(object *yaml.Node) error {
 		key := pair[0]
 		word := cmp.Or(key.Alias, key)
 		switch {
+		case word.Kind == yaml.SequenceNode:
+			return faultAt(key.Line, `a key must be a word: an IPv6 address with a port needs quotes, as "[2001:db8::1]:80"`)
 		case word.Kind != yaml.ScalarNode:
 			return faultAt(key.Line, "a key must be a word: is this a template with {{ }} left in it?")
 		case seen[word.Value]:

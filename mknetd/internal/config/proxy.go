@@ -1,9 +1,12 @@
 package config
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -11,6 +14,11 @@ import (
 )
 
 const maxProxies = 8
+
+// ErrLoopbackProxy follows the proxy's name in a message.
+var ErrLoopbackProxy = errors.New("is on the loopback, which no workload can reach. Let the proxy also listen on " +
+	"another address of this host, and admit only mknet's pools there. Put that address into the key proxy, " +
+	"and into http_proxy and https_proxy")
 
 // checkProxy gives each entry of the key proxy the form HOST:PORT. Its faults repeat no value, because of passwords.
 func (c *Config) checkProxy(f *faults) {
@@ -40,12 +48,23 @@ func plainProxy(text string) (plain, fault string) {
 		return "", "must be a plain HTTP proxy, because mknet must read its requests"
 	case port == 0 || port > 65535, notAddress != nil && (notName != nil || strings.Contains(name, "*")):
 		return "", form
-	case name == "localhost", notAddress == nil && (!address.IsGlobalUnicast() || address.Zone() != ""):
-		return "", "must be an address that a workload can reach, and so no loopback or link-local one"
+	case address.IsLoopback(), notAddress != nil && namesLoopback(name):
+		return "", ErrLoopbackProxy.Error()
+	case notAddress == nil && (!address.IsGlobalUnicast() || address.Zone() != ""):
+		return "", "must be an address that a workload can reach, and so no unspecified, multicast or link-local one"
 	case notAddress == nil:
 		name = address.Unmap().String()
 	}
 	return net.JoinHostPort(name, fmt.Sprint(port)), ""
+}
+
+// namesLoopback reports whether a name has only loopback addresses, as Debian gives one to the host's own name. It
+// reads only /etc/hosts, so that no DNS server can delay a command or keep mknetd from starting.
+func namesLoopback(name string) bool {
+	noDNS := func(context.Context, string, string) (net.Conn, error) { return nil, errors.ErrUnsupported }
+	addresses, err := (&net.Resolver{Dial: noDNS}).LookupNetIP(context.Background(), "ip", name)
+	onlyLoopback := err == nil && len(slices.DeleteFunc(addresses, netip.Addr.IsLoopback)) == 0
+	return onlyLoopback || strings.HasSuffix("."+name, ".localhost")
 }
 
 // HasProxyName reports whether the key proxy has a name, and not only addresses.

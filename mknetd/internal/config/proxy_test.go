@@ -16,8 +16,12 @@ func TestProxy(t *testing.T) {
 		`"*.example.net:3128"`:                    "with a port",
 		"http://me:secret@proxy.example.net:3128": "no user or password",
 		"socks5://proxy.example.net:1080":         "plain HTTP proxy",
-		"localhost:3128":                          "no loopback",
-		"127.0.0.1:3128":                          "no loopback",
+		"localhost:3128":                          "another address of this host",
+		"cntlm.localhost:3128":                    "another address of this host",
+		"127.0.1.1:3128":                          "another address of this host",
+		`"[::ffff:127.0.0.1]:3128"`:               "another address of this host",
+		"0.0.0.0:3128":                            "no unspecified",
+		"[[2001:db8::1]:3128]":                    "IPv6 address",
 	} {
 		c, err := parse("", []byte("proxy: "+value), nil)
 		got := fmt.Sprint(c.Proxy)
