@@ -21,6 +21,9 @@ type proxyKey struct {
 	Key     uint32
 }
 
+// OnThisHost stands for the host's other addresses among the proxies, see bpf/host_proxy.h.
+var OnThisHost = netip.MustParseAddr("127.0.0.1")
+
 // SetProxies tells the programs the addresses of the company's proxy. Others go only if all are known.
 // dir is Config.Dir.
 func SetProxies(dir string, proxies []netip.AddrPort, allKnown bool) error {
@@ -64,7 +67,9 @@ type ProxyWay struct {
 // address from which it sends.
 func (d *Datapath) ProxyFor(owner, client netip.Addr, site string, port uint16) (ProxyWay, error) {
 	all := proxiesIn(d.objects.HttpProxies)
-	at := slices.IndexFunc(all, func(p netip.AddrPort) bool { return p.Addr().Is6() == client.Is6() })
+	at := slices.IndexFunc(all, func(p netip.AddrPort) bool {
+		return p.Addr().Is6() == client.Is6() && p.Addr() != OnThisHost
+	})
 	if !d.cfg.HasProxy || at < 0 {
 		return ProxyWay{}, nil
 	}

@@ -16,6 +16,9 @@ type helloPrograms struct {
 	Check *ebpf.Program `ebpf:"hello_check"`
 	Flow  *ebpf.Program `ebpf:"hello_flow"`
 	Reset *ebpf.Program `ebpf:"hello_reset"`
+
+	RelayedToProxy *ebpf.Program `ebpf:"relayed_to_proxy"`
+	BypassesRelay  *ebpf.Program `ebpf:"bypasses_relay"`
 }
 
 // hellos is the check of TLS server names. It is empty until a policy has a tls or http rule.

@@ -57,6 +57,7 @@ type Config struct {
 	Metadata               []netip.Addr   // at most 61 in IPv4; blocked for children, and for pods with hostAccess "deny"
 	NAT64                  nat64.Prefixes // in which an address of Metadata has many forms
 	ConnLimit              int            // connections that one endpoint may open in each family; 0: no limit
+	HasProxy               bool           // the key proxy is set, and may name this host
 	// Remote are the pods of other nodes. Packets to them keep the endpoint's address.
 	Remote []netip.Prefix
 }

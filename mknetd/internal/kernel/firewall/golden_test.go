@@ -29,6 +29,7 @@ func TestGoldenRules(t *testing.T) {
 			if f.bridges = map[string]bool{"br0": true}; f.family == endpoint.IPv6 {
 				f.up.Address, f.up.NoRouter, f.up.Bridges = ip("2001:db8::1"), true, []string{"br0"}
 			}
+			f.cfg.HasProxy = true
 			published := Port{"tcp", 8080}
 			f.ports = Ports{Taken: []Port{published}, Own: []Mapping{{Port: published, To: netip.AddrPortFrom(child.IP(f.family).Address, 80)}}}
 			return []endpoint.Endpoint{child, clone}

@@ -193,8 +193,12 @@ func (f *Firewall) fromEndpointRules() []string {
 }
 
 func (f *Firewall) toHostRules() []string {
+	rules := []string{toResolver + "-j RETURN", "-j MKNET-NEW", mayUseHost + "-j RETURN", prove(bpf.MarkSenderChecked)}
+	if f.cfg.HasProxy {
+		rules = append(rules, fmt.Sprintf("-m mark --mark %#x/%#x -j RETURN", bpf.MarkToProxy, bpf.MarkToProxyMask))
+	}
 	return slices.Concat(
-		[]string{toResolver + "-j RETURN", "-j MKNET-NEW", mayUseHost + "-j RETURN", prove(bpf.MarkSenderChecked)},
+		rules,
 		each(f.resolvers, allowDNS),
 		[]string{f.echoRequest + "-j RETURN", toHostVerdict + "-j DROP"})
 }

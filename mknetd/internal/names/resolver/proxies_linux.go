@@ -3,6 +3,7 @@ package resolver
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"net"
 	"net/netip"
@@ -12,6 +13,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/vishvananda/netlink"
+
+	"mknet/internal/linux/fib"
+	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/kernel/datapath"
 )
 
@@ -85,6 +90,9 @@ func (s *proxies) lookUp(entries []string, servers []netip.AddrPort) proxyLookup
 		for _, a := range s.current[entry] {
 			found.byName[host] = append(found.byName[host], a.Addr())
 			s.seen[a] = time.Now()
+			if isLocal, _ := fib.IsLocal(new(netlink.Handle), a.Addr()); isLocal { // the next lookup asks again
+				s.seen[netip.AddrPortFrom(datapath.OnThisHost, a.Port())] = time.Now()
+			}
 		}
 	}
 	maps.DeleteFunc(s.seen, func(_ netip.AddrPort, at time.Time) bool { return time.Since(at) > proxyMemory })
@@ -109,6 +117,10 @@ func LookUpProxy(entry string, servers []netip.AddrPort) (all []netip.AddrPort, 
 	addresses, err := resolver.LookupNetIP(ctx, "ip", host)
 	for _, a := range addresses {
 		all = append(all, netip.AddrPortFrom(a.Unmap(), uint16(port)))
+	}
+	all = slices.DeleteFunc(all, func(a netip.AddrPort) bool { return a.Addr().IsLoopback() })
+	if err == nil && len(all) == 0 {
+		return nil, fmt.Errorf("%s %w", host, config.ErrLoopbackProxy)
 	}
 	slices.SortFunc(all, netip.AddrPort.Compare)
 	return all, err

@@ -61,6 +61,7 @@ const (
 	HelloMapTracePackets          = "trace_packets"
 	HelloMapTraceSessions         = "trace_sessions"
 	HelloMapTraceUntil            = "trace_until"
+	HelloProgBypassesRelay        = "bypasses_relay"
 	HelloProgDecided              = "decided"
 	HelloProgHelloCheck           = "hello_check"
 	HelloProgHelloFlow            = "hello_flow"
@@ -68,6 +69,7 @@ const (
 	HelloProgHelloSample          = "hello_sample"
 	HelloProgNoteOrigin           = "note_origin"
 	HelloProgPortServed           = "port_served"
+	HelloProgRelayedToProxy       = "relayed_to_proxy"
 	HelloVarDeliveredEntry        = "delivered_entry"
 	HelloVarDnsPod                = "dns_pod"
 	HelloVarFastPath              = "fast_path"
@@ -128,13 +130,15 @@ type HelloSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type HelloProgramSpecs struct {
-	Decided     *ebpf.ProgramSpec `ebpf:"decided"`
-	HelloCheck  *ebpf.ProgramSpec `ebpf:"hello_check"`
-	HelloFlow   *ebpf.ProgramSpec `ebpf:"hello_flow"`
-	HelloReset  *ebpf.ProgramSpec `ebpf:"hello_reset"`
-	HelloSample *ebpf.ProgramSpec `ebpf:"hello_sample"`
-	NoteOrigin  *ebpf.ProgramSpec `ebpf:"note_origin"`
-	PortServed  *ebpf.ProgramSpec `ebpf:"port_served"`
+	BypassesRelay  *ebpf.ProgramSpec `ebpf:"bypasses_relay"`
+	Decided        *ebpf.ProgramSpec `ebpf:"decided"`
+	HelloCheck     *ebpf.ProgramSpec `ebpf:"hello_check"`
+	HelloFlow      *ebpf.ProgramSpec `ebpf:"hello_flow"`
+	HelloReset     *ebpf.ProgramSpec `ebpf:"hello_reset"`
+	HelloSample    *ebpf.ProgramSpec `ebpf:"hello_sample"`
+	NoteOrigin     *ebpf.ProgramSpec `ebpf:"note_origin"`
+	PortServed     *ebpf.ProgramSpec `ebpf:"port_served"`
+	RelayedToProxy *ebpf.ProgramSpec `ebpf:"relayed_to_proxy"`
 }
 
 // HelloMapSpecs contains maps before they are loaded into the kernel.
@@ -353,17 +357,20 @@ type HelloVariables struct {
 //
 // It can be passed to LoadHelloObjects or ebpf.CollectionSpec.LoadAndAssign.
 type HelloPrograms struct {
-	Decided     *ebpf.Program `ebpf:"decided"`
-	HelloCheck  *ebpf.Program `ebpf:"hello_check"`
-	HelloFlow   *ebpf.Program `ebpf:"hello_flow"`
-	HelloReset  *ebpf.Program `ebpf:"hello_reset"`
-	HelloSample *ebpf.Program `ebpf:"hello_sample"`
-	NoteOrigin  *ebpf.Program `ebpf:"note_origin"`
-	PortServed  *ebpf.Program `ebpf:"port_served"`
+	BypassesRelay  *ebpf.Program `ebpf:"bypasses_relay"`
+	Decided        *ebpf.Program `ebpf:"decided"`
+	HelloCheck     *ebpf.Program `ebpf:"hello_check"`
+	HelloFlow      *ebpf.Program `ebpf:"hello_flow"`
+	HelloReset     *ebpf.Program `ebpf:"hello_reset"`
+	HelloSample    *ebpf.Program `ebpf:"hello_sample"`
+	NoteOrigin     *ebpf.Program `ebpf:"note_origin"`
+	PortServed     *ebpf.Program `ebpf:"port_served"`
+	RelayedToProxy *ebpf.Program `ebpf:"relayed_to_proxy"`
 }
 
 func (p *HelloPrograms) Close() error {
 	return _HelloClose(
+		p.BypassesRelay,
 		p.Decided,
 		p.HelloCheck,
 		p.HelloFlow,
@@ -371,6 +378,7 @@ func (p *HelloPrograms) Close() error {
 		p.HelloSample,
 		p.NoteOrigin,
 		p.PortServed,
+		p.RelayedToProxy,
 	)
 }
 

@@ -13,6 +13,8 @@ const (
 	MarkSenderChecked   = uint32(ProgramMarkMARK_SENDER_CHECKED)
 	MarkMasquerade      = uint32(ProgramMarkMARK_MASQUERADE)
 	MarkMasqueradeMask  = uint32(ProgramMarkMARK_MASQUERADE_MASK)
+	MarkToProxy         = uint32(ProgramMarkMARK_TO_PROXY)
+	MarkToProxyMask     = uint32(ProgramMarkMARK_TO_PROXY_MASK)
 )
 
 // HeldBit is inverted at the offset HeldAt of a held IPv6 packet, see guard.h.

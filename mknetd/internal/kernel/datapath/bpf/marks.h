@@ -43,6 +43,9 @@ enum mark {
 	 */
 	MARK_MASQUERADE = 0x6d001000,
 	MARK_MASQUERADE_MASK = 0xff001000,
+	/* The chain "release" to MKNET-IN: the relay connects to the host's own proxy. One bit could be another program's. */
+	MARK_TO_PROXY = 0x6d000800,
+	MARK_TO_PROXY_MASK = 0xff000800,
 };
 
 #endif

@@ -317,6 +317,8 @@ const (
 	ProgramMarkMARK_SENDER_CHECKED   ProgramMark = 1024
 	ProgramMarkMARK_MASQUERADE       ProgramMark = 1828720640
 	ProgramMarkMARK_MASQUERADE_MASK  ProgramMark = 4278194176
+	ProgramMarkMARK_TO_PROXY         ProgramMark = 1828718592
+	ProgramMarkMARK_TO_PROXY_MASK    ProgramMark = 4278192128
 )
 
 type ProgramMeter struct {

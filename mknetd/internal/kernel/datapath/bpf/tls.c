@@ -16,6 +16,7 @@
 #include "http.h"
 #include "meters.h"
 #include "outcome.h"
+#include "host_proxy.h"
 #include "proxy.h"
 #include "tls_guards.h"
 #include "tls_names.h"

@@ -17,7 +17,7 @@ import (
 )
 
 var allFeatures = Features{
-	Guard: true, Names: true, TLS: true, Reach: links.Reach{MayLackIPv4: true, LinkLocal: 2},
+	Guard: true, Names: true, TLS: true, Proxy: true, Reach: links.Reach{MayLackIPv4: true, LinkLocal: 2},
 	Metadata:   []netip.Addr{netip.MustParseAddr("169.254.169.254"), netip.MustParseAddr("fd00:ec2::254")},
 	RoutedFrom: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24"), netip.MustParsePrefix("2001:db8:e::/48")},
 	Scans: []links.Network{
@@ -31,6 +31,7 @@ var switchOff = map[string]func(*Features){
 	"names":         func(f *Features) { f.Names = false },
 	"timeouts":      func(f *Features) { f.NoTimeouts = true },
 	"tls":           func(f *Features) { f.TLS = false },
+	"proxy":         func(f *Features) { f.Proxy = false },
 	"may-lack-ipv4": func(f *Features) { f.MayLackIPv4 = false },
 	"scans":         func(f *Features) { f.Scans = nil },
 }

@@ -90,7 +90,17 @@ func (p plan) release() []rule {
 			join(nft.Protocol(nft.ICMP(p.family)), transport(0, echoRequest), accept),
 		},
 		leaveDNS,
+		p.admitToProxy(),
 		p.closeHost())
+}
+
+// admitToProxy lets the relay's connections to the host's own proxy pass hostAccess. The mark tells iptables.
+func (p plan) admitToProxy() []rule {
+	if !p.Proxy {
+		return nil
+	}
+	mark := nft.ChangeMark(bpf.MarkToProxyMask, bpf.MarkToProxy)
+	return []rule{join(fromWith(endpoint.GroupHostDeny), tcp, nft.ToLocal, ask(p.RelayedToProxy), mark, accept)}
 }
 
 // closeHost refuses as the endpoint's egressDefault says. It does not go to the chain "denied",

@@ -12,7 +12,16 @@ import (
 
 func (p plan) judgeSender() rule { return join(ask(p.HostEgress), jump(senderOriginChain)) }
 
-func (p plan) input() []rule { return append(p.passQueries(), p.judgeSender()) }
+// input also closes the port of the host's own proxy at its other addresses, because it may listen on all of them.
+func (p plan) input() []rule {
+	rules := p.passQueries()
+	if p.guardsProxy() {
+		rules = append(rules, join(fromEndpoint, tcp, ctOriginal, ask(p.BypassesRelay), goTo(bypassChain)))
+	}
+	return append(rules, p.judgeSender())
+}
+
+func (p plan) guardsProxy() bool { return p.Guard && p.Proxy }
 
 func (p plan) forward() []rule {
 	return []rule{p.judgeSender(), join(ask(p.HostIngress), jump(receiverOriginChain))}

@@ -29,6 +29,7 @@ type Features struct {
 	Names      bool            // a policy has domain names
 	NoTimeouts bool            // the kernel refuses a lifetime for conntrack entries
 	TLS        bool            // a policy checks server names
+	Proxy      bool            // the key proxy is set; it needs TLS
 	Checked    nft.TCPTimeouts // for the connections of TLS
 	Scans      []links.Network // networks in which scans are limited
 }
@@ -44,6 +45,7 @@ type Programs struct {
 	MayEnter, HostToContainer                     Program // for Guard
 	ForResolver, QueryTooSoon                     Program // for Names
 	HelloFlow, HelloReset                         Program // for TLS
+	RelayedToProxy, BypassesRelay                 Program // for Proxy
 	BeyondScanShare                               Program // for Scans
 }
 
@@ -67,7 +69,7 @@ const (
 // Chains that other code names.
 const clearChain, deniedChain, revokedChain, scanShareChain = "clear", "denied", "revoked", "neighbour-share"
 
-const isolatedChain = "isolated"
+const isolatedChain, bypassChain = "isolated", "relay-bypass"
 
 // The chains that drop the probe at the end of its way.
 const ProbeLeaves, ProbeArrives = "probe-leaves", "probe-arrives"
@@ -113,6 +115,7 @@ func (p plan) chains() []chain {
 		{filter(ProbeLeaves, nft.Postrouting, lastOfAll), p.Guard, p.probeLeaves},
 		{filter(ProbeArrives, nft.Input, lastOfAll), p.Guard, p.probeArrives},
 
+		{regular(bypassChain), p.guardsProxy(), p.isolated},
 		{regular(deniedChain), always, p.denied},
 		{regular(revokedChain), always, p.revoked},
 		{regular(senderOriginChain), always, p.senderOrigin},
@@ -148,6 +151,7 @@ var Refusals = map[string]string{
 	"release":         "its network has hostAccess: deny",
 	"unpublished":     "other machines and networks reach a pod only by published ports (see the keys routedFrom and publishPorts)",
 	isolatedChain:     "the two are in different networks: connect both to one network of Docker or podman, or publish the port",
+	bypassChain:       "the proxy on this host serves a confined workload only at the address in the key proxy",
 	"no-route":        "the host has no route to this address",
 	scanShareChain:    "the host is looking for too many addresses of this network that no machine has (see mknetd doctor)",
 	"checked-input":   "mknet's rules in iptables are missing",
