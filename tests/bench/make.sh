@@ -71,7 +71,7 @@ bench_sandbox() {
 
 bench_proxy() {
 	scripts/setup.sh tests/node/cli/packages.txt
-	go_test -v -run '^TestCostBehindAProxy$' ./tests/node/hostnames
+	go_test -v -run '^TestCost(BehindAProxy|OfTheMemoryQuota)$' ./tests/node/hostnames
 }
 
 # `make integration` has the short form of this part, and of the next.
