@@ -27,7 +27,7 @@ var HostProxies = map[string]string{
 		exec squid -N -n host$$ -f $0/conf`,
 	"tinyproxy": `echo 'Port 3128' >$0/conf; exec tinyproxy -d -c $0/conf`,
 	"cntlm": `printf '%s\n' 'Username dev' 'Domain CORP' 'Password secret' 'Auth NTLM' 'Proxy 127.0.0.1:3129' \
-		'Gateway yes' 'Listen 0.0.0.0:3128' >$0/conf; exec cntlm -f -c $0/conf`,
+		'Gateway yes' 'Listen 0.0.0.0:3128' 'NoProxy *.direct.test' >$0/conf; exec cntlm -f -c $0/conf`,
 }
 
 // StartHostProxy runs one of HostProxies on the private host until the test ends. cntlm gets NTLMSquid as its parent.

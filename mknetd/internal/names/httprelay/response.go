@@ -74,7 +74,8 @@ func (c *connection) trackResponses(out *tee) error {
 			}
 			continue
 		}
-		isLast := e.endsConnection()
+		e.challenged = e.logsIn && response.StatusCode == http.StatusProxyAuthRequired && e.body.Load() == bodyPasses
+		isLast := e.endsConnection() && !e.challenged
 		if isLast && !response.Close {
 			h := splitHead(out.unsent.Next(out.unsent.Len() - in.Buffered()))
 			h.set("Connection", "close")
