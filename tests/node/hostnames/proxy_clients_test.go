@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/sites"
@@ -81,7 +82,11 @@ func TestNoBodyBecomesARequestAtAProxy(t *testing.T) {
 	for name := range sites.HostProxies {
 		t.Run(name, func(t *testing.T) {
 			sites.StartHostProxy(t, name)
-			leaked := leaks(forms, func() client { return b.toHostProxy(t, netlab.IPv4) })
+			leaked := leaks(forms, func() client {
+				c := b.toHostProxy(t, netlab.IPv4)
+				netlab.Must(t, c.SetDeadline(time.Now().Add(2*time.Second))) // cntlm's parent awaits the body of a GET
+				return c
+			})
 			hosts, _ := l.web.Take()
 			if len(leaked) > 0 || slices.Contains(hosts, "bad.test") || !slices.Contains(hosts, "ok.test") {
 				t.Errorf("the server has got requests for %q, and these forms got the other site's page: %q", hosts, leaked)
