@@ -74,6 +74,8 @@ type Shared struct {
 
 	sightings *conntrack.Sightings // nil if the kernel is too old
 
+	proxyErrors sync.Map // the last result of each entry of the key proxy
+
 	work   sync.WaitGroup
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -111,11 +113,14 @@ func (s *Shared) Open(ctx context.Context) error {
 	return s.openPorts(ctx)
 }
 
-// Start follows the published ports and divides conntrack, until Close.
+// Start follows the published ports, divides conntrack and checks the proxies, until Close.
 func (s *Shared) Start() {
 	s.openSightings()
 	s.work.Go(s.followPorts)
 	s.work.Go(s.enforceQuotas)
+	for _, entry := range s.cfg.Proxy {
+		s.work.Go(func() { s.watchProxy(entry) })
+	}
 }
 
 // Close stops the background work. The kernel objects stay.
@@ -144,4 +149,5 @@ func (s *Shared) Report(h *api.Health) {
 		h.Causes = append(h.Causes, cause)
 	}
 	h.Causes = append(h.Causes, s.quotaCauses()...)
+	s.reportProxies(h)
 }

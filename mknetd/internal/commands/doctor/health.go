@@ -7,13 +7,15 @@ import (
 
 	"mknet/internal/text/cure"
 	"mknet/mknetd/internal/kernel/firewall"
+	"mknet/mknetd/internal/names/resolver"
 	"mknet/spec/api"
 )
 
 func checkHealth(_ context.Context, n *Input) (found []Finding) {
 	for _, c := range n.health.Causes {
 		accepted := c.Code == "no-data-path" && !c.Blocks // by the key ebpf
-		if c.Code != "degraded" && !accepted {            // checkObjects reports degraded endpoints
+		hasOwnCheck := c.Code == "degraded" || c.Code == resolver.ProxyCause
+		if !hasOwnCheck && !accepted {
 			found = append(found, Finding{What: c.Message, Do: n.remedy(c)})
 		}
 	}
