@@ -182,6 +182,14 @@ func dockerdTable() nft.Table {
 	}}
 }
 
+// DockerdWouldLeak reports whether a query to dockerd could leave the host although the namespace is blocked. Unlike
+// the rules, it does not wait for an Update.
+func DockerdWouldLeak(ns *netns.Namespace) bool {
+	own, others, err := links.Inside(ns)
+	forwards, _ := dockerdMayForward(ns, own, others) // true after an error
+	return (err != nil || forwards) && IsBlocked(ns)
+}
+
 // dockerdMayForward reports whether dockerd may pass the container's DNS queries on from the host's namespace. It does
 // once it has given the container a gateway, which fails in a family where mknet has the default route.
 func dockerdMayForward(ns *netns.Namespace, own, others []netlink.Link) (bool, error) {

@@ -5,7 +5,6 @@ import (
 	"net"
 	"net/netip"
 	"sync/atomic"
-	"time"
 
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
@@ -21,8 +20,8 @@ func (o *serverOrder) ask(ctx context.Context, network string, servers []netip.A
 	first := int(o.first.Load())
 	for i := range servers {
 		at := (first + i) % len(servers)
-		next, final := ask(ctx, net.Dialer{}, network, servers[at], query)
-		if final {
+		next := ask(ctx, net.Dialer{}, network, servers[at], query)
+		if isFinal(next) {
 			o.first.Store(int64(at))
 			return next
 		}
@@ -33,41 +32,38 @@ func (o *serverOrder) ask(ctx context.Context, network string, servers []netip.A
 	return reply
 }
 
-// askDockerd gets SERVFAIL for all names but those of siblings.
-func askDockerd(network string, query []byte) (reply []byte, final bool) {
-	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: ownSource.AsSlice()}}
-	if network == "udp" {
-		dialer.LocalAddr = &net.UDPAddr{IP: ownSource.AsSlice()}
-	}
-	return ask(context.Background(), dialer, network, netip.AddrPortFrom(dockerd, dnsPort), query)
-}
-
 func askResolver(network string, query []byte) []byte {
 	oneHop := net.Dialer{Control: fdpass.Prepare(func(fd int) error {
 		return unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_TTL, 1)
 	})}
-	reply, _ := ask(context.Background(), oneHop, network, netip.AddrPortFrom(Placeholder, dnsPort), query)
-	return reply
+	return ask(context.Background(), oneHop, network, netip.AddrPortFrom(Placeholder, dnsPort), query)
 }
 
-// ask also reports whether the reply ends the search.
-func ask(ctx context.Context, dialer net.Dialer, network string, server netip.AddrPort, query []byte) ([]byte, bool) {
-	dialer.Deadline = time.Now().Add(askTime)
-	plain, err := dialer.DialContext(ctx, network, server.String())
+// ask returns nil if the server does not reply.
+func ask(ctx context.Context, dialer net.Dialer, network string, server netip.AddrPort, query []byte) []byte {
+	ctx, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+	conn, err := dialer.DialContext(ctx, network, server.String())
 	if err != nil {
-		return nil, false
+		return nil
 	}
+	return exchange(ctx, conn, query)
+}
+
+// exchange is ask for a connection, which it closes.
+func exchange(ctx context.Context, plain net.Conn, query []byte) []byte {
 	defer plain.Close()
 	defer context.AfterFunc(ctx, func() { plain.Close() })()
 	conn := &dns.Conn{Conn: plain, UDPSize: dns.DefaultMsgSize}
-	if err := conn.SetDeadline(dialer.Deadline); err != nil {
-		return nil, false
-	}
 	if _, err := conn.Write(query); err != nil {
-		return nil, false
+		return nil
 	}
-	var header dns.Header
-	reply, err := conn.ReadMsgHeader(&header)
-	code := header.Bits & 0xf
-	return reply, err == nil && code != dns.RcodeServerFailure && code != dns.RcodeRefused
+	reply, _ := conn.ReadMsgHeader(nil) // nil after an error
+	return reply
+}
+
+// isFinal reports whether a reply ends the search.
+func isFinal(reply []byte) bool {
+	const codeAt = 3
+	return len(reply) > codeAt && reply[codeAt]&0xf != dns.RcodeServerFailure && reply[codeAt]&0xf != dns.RcodeRefused
 }

@@ -33,9 +33,18 @@ const (
 // does not forward one even if the redirection is missing. No real server has this address (RFC 7600).
 var Placeholder = netip.MustParseAddr("192.0.0.8")
 
-// A frame has the number of a query, one byte, and a DNS message. The byte is 1 in a query
-// over TCP, and the Way in a reply. A query without a message only asks for the Way.
+// A frame has the number of a query, one byte, and a DNS message. The byte has the bits below
+// in a query, and the Way in a reply. A query without a message only asks for the Way.
 const kindAt, messageAt = 4, 5
+
+const overTCP, forDockerd byte = 1, 2
+
+func kindOf(network string) byte {
+	if network == "tcp" {
+		return overTCP
+	}
+	return 0
+}
 
 // maxHostQueries bounds the descriptors that one container takes in mknetd. More queries wait.
 const maxHostQueries = 128
@@ -66,16 +75,21 @@ func (r *Relay) serveWorker(ctx context.Context, worker net.Conn) {
 	defer queries.Wait()
 	var servers serverOrder
 	slots := make(chan struct{}, maxHostQueries)
-	readFrames(worker, func(number uint32, overTCP byte, query []byte) {
+	readFrames(worker, func(number uint32, kind byte, query []byte) {
 		network := "udp"
-		if overTCP == 1 {
+		if kind&overTCP != 0 {
 			network = "tcp"
 		}
 		slots <- struct{}{}
 		queries.Go(func() {
 			defer func() { <-slots }()
 			var reply []byte
-			way := (*r.way.Load())()
+			var way Way
+			if kind&forDockerd != 0 {
+				reply = r.askDockerd(ctx, network, query)
+			} else {
+				way = (*r.way.Load())()
+			}
 			if way == ToHost && len(query) > 0 {
 				reply = servers.ask(ctx, network, serversOfHost(), query)
 			}
@@ -113,11 +127,7 @@ func (h *hostLine) readReplies() {
 
 // ask returns nil if no server replies.
 func (h *hostLine) ask(network string, query []byte) []byte {
-	var overTCP byte
-	if network == "tcp" {
-		overTCP = 1
-	}
-	reply := h.call(overTCP, query)
+	reply := h.call(kindOf(network), query)
 	if reply.way == ToResolver {
 		return askResolver(network, query)
 	}
@@ -125,12 +135,12 @@ func (h *hostLine) ask(network string, query []byte) []byte {
 }
 
 // call returns Nowhere if mknetd does not reply.
-func (h *hostLine) call(overTCP byte, query []byte) hostReply {
+func (h *hostLine) call(kind byte, query []byte) hostReply {
 	number := h.last.Add(1)
 	replied := make(chan hostReply, 1)
 	h.waiting.Store(number, replied)
 	defer h.waiting.Delete(number)
-	if _, err := h.conn.Write(frame(number, overTCP, query)); err != nil {
+	if _, err := h.conn.Write(frame(number, kind, query)); err != nil {
 		return hostReply{}
 	}
 	select {

@@ -2,7 +2,7 @@
 // container's siblings. All other queries leave by the container's link, where the policy meets them.
 // A container of podman has the same relay, with Siblings in place of dockerd.
 //
-// A container that goes around the relay gets only its siblings from dockerd.
+// Only mknetd reaches dockerd, which could pass a query on from the host's namespace.
 // mknetd holds the sockets, but parses no query. A query makes it start a worker without privileges
 // in the container's network namespace, which ends when it is idle.
 package dockerdns
@@ -14,6 +14,8 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"os"
@@ -42,14 +44,14 @@ const (
 
 var (
 	dockerd = netip.MustParseAddr("127.0.0.11")
-	// ownSource marks the worker's queries to dockerd, which must not come back to it.
+	// ownSource marks mknetd's queries to dockerd, which must not go to the worker.
 	ownSource = netip.MustParseAddr("127.0.0.12")
 	// listenAt leaves port 53 to a DNS server in the container.
 	listenAt = netip.MustParseAddrPort("127.0.0.1:553")
 )
 
 // table comes before dockerd's own DNAT of 127.0.0.11:53. It stays while mknetd restarts.
-func table() nft.Table {
+func table(secretMark uint32) nft.Table {
 	const (
 		network, transport = unix.NFT_PAYLOAD_NETWORK_HEADER, unix.NFT_PAYLOAD_TRANSPORT_HEADER
 		unreachable        = 3
@@ -73,6 +75,7 @@ func table() nft.Table {
 		{Name: "placeholder", Hook: nft.Output, Priority: raw, Rules: [][]nft.Expression{dropForwardable()}},
 		{Name: "closed", Hook: nft.Output, Priority: raw, Rules: [][]nft.Expression{closed}},
 		{Name: "queries", Hook: nft.Output, Priority: beforeDNAT, NAT: true, Rules: queries},
+		{Name: "dockerd", Hook: nft.Postrouting, Rules: onlyFromMknetd(secretMark)},
 	}}
 }
 
@@ -95,6 +98,8 @@ type Relay struct {
 	stop     context.CancelFunc
 	work     sync.WaitGroup
 	running  sync.Mutex // held while a worker runs
+
+	secretMark uint32 // of mknetd's packets to dockerd; never 0
 }
 
 type socket interface {
@@ -111,6 +116,7 @@ func Start(path string, siblings *Siblings, servers func() []string, way func() 
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	r := &Relay{ns: ns, siblings: siblings, servers: servers, log: log, stop: stop}
+	r.secretMark = 1 + rand.Uint32N(math.MaxUint32)
 	r.SetWay(way)
 	if err = ns.LoopbackUp(); err == nil {
 		err = ns.Do(r.listen)
@@ -141,7 +147,7 @@ func (r *Relay) listen() error {
 		return err
 	}
 	r.sockets = append(r.sockets, file)
-	conn, err := table().Make()
+	conn, err := table(r.secretMark).Make()
 	if err == nil {
 		r.work.Go(func() { _ = conn.Close() }) // this can wait for the kernel, and the container need not
 	}
@@ -207,7 +213,7 @@ func (r *Relay) Close() {
 		_ = s.Close() // mknetd has written nothing
 	}
 	r.work.Wait()
-	if err := r.ns.Do(func() error { _, err := table().Remove(); return err }); err != nil {
+	if err := r.ns.Do(func() error { _, err := table(r.secretMark).Remove(); return err }); err != nil {
 		r.log.Warn("cannot remove the DNS relay's table from a container", "netns", r.ns.String(), "err", err)
 	}
 	r.ns.Close()

@@ -76,7 +76,7 @@ func (s *Siblings) current(ctx context.Context) ([]*Zone, context.Context) {
 	return s.zones, ctx
 }
 
-// send tells a worker the zones and each change. Without zones, the worker asks dockerd.
+// send tells a worker the zones and each change. Without zones, the worker has mknetd ask dockerd.
 func (s *Siblings) send(ctx context.Context, worker io.Writer) {
 	for ctx.Err() == nil {
 		zones, valid := s.current(ctx)
@@ -97,11 +97,12 @@ func (w *worker) readZones(from *json.Decoder) bool {
 	return err == nil
 }
 
-// askSiblings is like ask.
+// askSiblings also reports whether the reply ends the search.
 func (w *worker) askSiblings(network string, query *dns.Msg, packed []byte) (_ []byte, final bool) {
 	zones := w.zones.Load()
 	if zones == nil {
-		return askDockerd(network, packed)
+		reply := w.host.call(kindOf(network)|forDockerd, packed).message
+		return reply, isFinal(reply)
 	}
 	reply := lookUp(*zones, query)
 	if final = reply != nil; !final { // as dockerd does, so that the client need not wait if no server is allowed

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/net/dns/dnsmessage"
 	"golang.org/x/sys/unix"
 
 	"mknet/tests/lab/netlab"
@@ -54,6 +55,13 @@ func (h *host) wantClosed(t *testing.T, container *netlab.Namespace, b bridge) {
 		for port in $(netstat -lun | grep -o "127.0.0.11:[0-9]*"); do timeout 1 nslookup $0 $port; done
 		wait' %s || true`,
 		container.Name, b.number, name))
+	container.Do(t, func() { // with the source address of mknetd's own queries
+		conn, err := net.DialUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 12)}, &net.UDPAddr{IP: net.IPv4(127, 0, 0, 11), Port: 53})
+		netlab.Must(t, err)
+		defer conn.Close()
+		netlab.Must(t, conn.SetDeadline(time.Now().Add(time.Second)))
+		_, _ = netlab.AskDNS(conn, netlab.DNSQuery(name, dnsmessage.TypeA)) // only the server's log counts
+	})
 	if h.asked(name) {
 		t.Errorf("a DNS query of %s has left the host", container.Name)
 	}
@@ -151,12 +159,16 @@ func foreignLinkIsBlocked(t *testing.T, engine string) {
 
 		if engine == "docker" { // a gateway in any family would make dockerd forward queries
 			h.sh(t, `docker network create -d mknet -o allow=example.org four
-				docker network create --ipv4=false --ipv6 --subnet fd00:154::/64 six`)
+				docker network create --ipv4=false --ipv6 --subnet fd00:154::/64 \
+					-o com.docker.network.advertise_addr_nmsgs=0 six`) // so Docker 28 completes a connect, as 29 does
 			four := run(t, "four", "--network four")
 			h.Stop(t)
-			h.sh(t, "docker network connect six four || true")
+			h.sh(t, "docker network connect six four")
 			h.wantClosed(t, four, bridge{"six", 154})
 			h.Start(t)
+			h.wantClosed(t, four, bridge{"six", 154})
+			h.sh(t, "docker exec four"+curl+"-4 https://example.org; docker network disconnect six four")
+			h.await(t, "docker exec four getent hosts four || true", "four")
 			h.sh(t, "docker rm -f four")
 		}
 		gone := run(t, "gone", "--network jobs")
