@@ -10,6 +10,7 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/process"
+	"mknet/tests/lab/sites"
 )
 
 func TestShortProxyWithDocker(t *testing.T) { listHoldsBehindAProxy(t, "docker") }
@@ -37,4 +38,22 @@ func listHoldsBehindAProxy(t *testing.T, engine string) {
 	if err != nil || !strings.Contains(string(seen), "example.org") || strings.Contains(string(seen), "example.com") {
 		t.Errorf("the proxy's log must have example.org, and no example.com: %v\n%s", err, seen)
 	}
+}
+
+func TestProxiesOnTheHostWithDocker(t *testing.T) { hostsProxiesServeAContainer(t, "docker") }
+func TestProxiesOnTheHostWithPodman(t *testing.T) { hostsProxiesServeAContainer(t, "podman") }
+
+func hostsProxiesServeAContainer(t *testing.T, engine string) {
+	proxy := netlab.At(netlab.HostAddr, sites.HostProxyPort)
+	h := newHost(t, engine, "proxy: "+proxy)
+	netlab.Must(t, os.Chmod("/dev/shm", 0o777)) // squid gives up root; Prepare has made the directory private
+	h.sh(t, `$E network create -d mknet -o allow=example.org jobs
+		$E run -d --name app --network jobs -e no_proxy= -e https_proxy=http://`+proxy+webServer)
+	for name := range sites.HostProxies {
+		t.Run(name, func(t *testing.T) {
+			sites.StartHostProxy(t, name)
+			h.wantSites(t, "app", "org")
+		})
+	}
+	h.wantSites(t, "app", "") // so the container has not gone directly
 }
