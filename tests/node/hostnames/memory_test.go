@@ -25,7 +25,8 @@ var memoryInSS = regexp.MustCompile(`skmem:\(r(\d+),rb(\d+),t\d+,tb\d+,f\d+,w(\d
 func (l *lab) relaySockets(t *testing.T) (all []socketMemory) {
 	const script = `for pid in $(cat /proc/$0/task/*/children); do
 		if grep -q mknetd-http /proc/$pid/cmdline; then nsenter -n -t $pid ss -Htmn; fi; done`
-	for _, found := range memoryInSS.FindAllStringSubmatch(netlab.Shell(t, script, fmt.Sprint(l.Resolver.Process.Pid)), -1) {
+	shown := netlab.Shell(t, script, fmt.Sprint(l.Resolver.Process.Pid))
+	for _, found := range memoryInSS.FindAllStringSubmatch(shown, -1) {
 		received, _ := strconv.Atoi(found[1])
 		limit, _ := strconv.Atoi(found[2])
 		unsent, _ := strconv.Atoi(found[3])
@@ -106,22 +107,22 @@ func TestCostOfTheMemoryQuota(t *testing.T) {
 			usual := seconds(alone)
 			crowded.connect(t, netlab.IPv4).works(t, "ok.test") // it takes the large buffers of the last download
 			ratios = append(ratios, seconds(crowded)/usual)
-			t.Logf("alone: %.0f MB/s", float64(bytes)/usual/1e6)
 		}
 		slices.Sort(ratios)
 		t.Logf("%s: %.2f (%.2f to %.2f)", line, ratios[rounds/2], ratios[0], ratios[rounds-1])
 	}
-	compare("1 GiB without a delay", 1<<30)
+	compare("512 MiB without a delay", 512<<20)
 	l.delaySites(t, 20*time.Millisecond)
 	compare("64 MiB with a delay of 20 ms", 64<<20)
 }
 
 // delaySites leads the host's packets for the sites through a TUN, because the kernel may lack netem.
 func (l *lab) delaySites(t *testing.T, delay time.Duration) {
-	const script = `ip tuntap add slow mode tun; ip link set slow up txqueuelen 100000
+	const script = `ip tuntap add slow mode tun; ip link set slow up txqueuelen 4096
 		sysctl -qw net.ipv4.conf.{all,slow}.rp_filter=0 net.ipv4.conf.slow.accept_local=1
 		ip rule add pref 5 lookup local; ip rule del pref 0; ip rule add pref 1 iif slow lookup local
-		ip rule add pref 2 to 203.0.113.1 lookup 7; ip route add default dev slow table 7; sysctl -qw net.ipv4.ip_forward=1`
+		ip rule add pref 2 to 203.0.113.1 lookup 7; ip route add default dev slow table 7
+		sysctl -qw net.ipv4.ip_forward=1 net.ipv4.ip_early_demux=0`
 	l.Internet.Run(t, "bash", "-ec", script)
 	tun, err := l.Internet.OpenQueue("slow", unix.IFF_TUN)
 	netlab.Must(t, err)
@@ -132,7 +133,7 @@ func (l *lab) delaySites(t *testing.T, delay time.Duration) {
 	waiting := make(chan packet, 100000)
 	go func() { // it ends with the TUN
 		defer close(waiting)
-		buffer := make([]byte, 2048)
+		buffer := make([]byte, 1<<17)
 		for n, err := tun.Read(buffer); err == nil; n, err = tun.Read(buffer) {
 			waiting <- packet{slices.Clone(buffer[:n]), time.Now().Add(delay)}
 		}
@@ -143,5 +144,8 @@ func (l *lab) delaySites(t *testing.T, delay time.Duration) {
 			_, _ = tun.Write(p.bytes) // fails after the end
 		}
 	}()
-	t.Cleanup(func() { tun.Close() })
+	t.Cleanup(func() {
+		l.Internet.Run(t, "ip", "rule", "del", "pref", "2")
+		tun.Close()
+	})
 }

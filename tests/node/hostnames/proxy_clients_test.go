@@ -62,7 +62,9 @@ func TestURLWithAUser(t *testing.T) {
 			own := get("ok.test", "http://me:secret@ok.test/", "Authorization: Bearer own")
 			b.toHostProxy(t, netlab.IPv4).send(t, own).gets(t, http.StatusOK)
 			netlab.Contains(t, l.wantHosts(t, "ok.test"), "Bearer own")
-			for _, target := range []string{"ok.test@bad.test/", "bad.test#@ok.test/", `bad.test\@ok.test/`, "bad.test?@ok.test/"} {
+			for _, target := range []string{
+				"ok.test@bad.test/", "bad.test#@ok.test/", `bad.test\@ok.test/`, "bad.test?@ok.test/",
+			} {
 				b.toHostProxy(t, netlab.IPv4).send(t, get("ok.test", "http://"+target)).isRefused(t)
 			}
 		})

@@ -25,7 +25,8 @@ func TestJobsUnderProxiesOnTheHost(t *testing.T) {
 	var proxies []string
 	for i, name := range slices.Sorted(maps.Keys(labsites.HostProxies)) {
 		port := 8081 + i
-		start(name, strings.ReplaceAll(labsites.HostProxies[name], strconv.Itoa(labsites.HostProxyPort), strconv.Itoa(port)), port)
+		usual := strconv.Itoa(labsites.HostProxyPort)
+		start(name, strings.ReplaceAll(labsites.HostProxies[name], usual, strconv.Itoa(port)), port)
 		proxies = append(proxies, fmt.Sprint(hostAddr, ":", port))
 	}
 	h.do("echo 'proxy: [" + strings.Join(proxies, ", ") + "]' >> /etc/mknetd/config.yaml")

@@ -115,8 +115,9 @@ func shrink(fd int) error {
 		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_SNDBUF, smallBytes))
 }
 
-// grow lets the kernel size the buffers again. It enlarges a receive buffer only after a new record of speed, which a
-// small window prevents, and SO_RCVBUF ends at rmem_max. So SO_RCVLOWAT enlarges it (tcp_set_rcvlowat in net/ipv4/tcp.c).
+// grow lets the kernel size the buffers again. The kernel enlarges a receive buffer only if the connection gets faster,
+// which a small window prevents, and rmem_max limits SO_RCVBUF. But SO_RCVLOWAT enlarges it, see tcp_set_rcvlowat in
+// net/ipv4/tcp.c.
 func grow(fd int) error {
 	return errors.Join(
 		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BUF_LOCK, 0),

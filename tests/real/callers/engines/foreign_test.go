@@ -56,7 +56,8 @@ func (h *host) wantClosed(t *testing.T, container *netlab.Namespace, b bridge) {
 		wait' %s || true`,
 		container.Name, b.number, name))
 	container.Do(t, func() { // with the source address of mknetd's own queries
-		conn, err := net.DialUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 12)}, &net.UDPAddr{IP: net.IPv4(127, 0, 0, 11), Port: 53})
+		source := &net.UDPAddr{IP: net.IPv4(127, 0, 0, 12)}
+		conn, err := net.DialUDP("udp", source, &net.UDPAddr{IP: net.IPv4(127, 0, 0, 11), Port: 53})
 		netlab.Must(t, err)
 		defer conn.Close()
 		netlab.Must(t, conn.SetDeadline(time.Now().Add(time.Second)))
