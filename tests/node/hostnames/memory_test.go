@@ -3,6 +3,7 @@ package hostnames
 import (
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"regexp"
 	"slices"
@@ -22,10 +23,11 @@ type socketMemory struct{ held, receiveLimit int }
 
 var memoryInSS = regexp.MustCompile(`skmem:\(r(\d+),rb(\d+),t\d+,tb\d+,f\d+,w(\d+)`)
 
-func (l *lab) relaySockets(t *testing.T) (all []socketMemory) {
+// relaySockets returns the sockets that match a filter of ss.
+func (l *lab) relaySockets(t *testing.T, filter string) (all []socketMemory) {
 	const script = `for pid in $(cat /proc/$0/task/*/children); do
-		if grep -q mknetd-http /proc/$pid/cmdline; then nsenter -n -t $pid ss -Htmn; fi; done`
-	shown := netlab.Shell(t, script, fmt.Sprint(l.Resolver.Process.Pid))
+		if grep -q mknetd-http /proc/$pid/cmdline; then nsenter -n -t $pid ss -Htmn $1; fi; done`
+	shown := netlab.Shell(t, script, fmt.Sprint(l.Resolver.Process.Pid), filter)
 	for _, found := range memoryInSS.FindAllStringSubmatch(shown, -1) {
 		received, _ := strconv.Atoi(found[1])
 		limit, _ := strconv.Atoi(found[2])
@@ -54,7 +56,7 @@ func TestUnreadDownloadsHaveAQuota(t *testing.T) {
 		b.connect(t, netlab.IPv4).download(t, 2<<20)
 	}
 	held := 0
-	sockets := l.relaySockets(t)
+	sockets := l.relaySockets(t, "")
 	for _, s := range sockets {
 		held += s.held
 	}
@@ -74,11 +76,20 @@ func TestDownloadBesideIdleConnectionsGetsLargeBuffers(t *testing.T) {
 	l := newLab(t)
 	b := l.boot(t, "veth", "box", "ok.test:80")
 	b.openIdle(t)
-	body := b.connect(t, netlab.IPv4).download(t, 0)
+	reused := b.connect(t, netlab.IPv4).works(t, "ok.test")
+	netlab.Eventually(t, node.Patience, func() error { // newer connections take its buffers
+		b.connect(t, netlab.IPv4)
+		peer := fmt.Sprintf("dport = :%d", reused.LocalAddr().(*net.TCPAddr).Port)
+		if sockets := l.relaySockets(t, peer); len(sockets) != 1 || sockets[0].receiveLimit > 32<<10 {
+			return fmt.Errorf("an idle connection has %v", sockets)
+		}
+		return nil
+	})
+	body := reused.download(t, 0)
 	netlab.Eventually(t, node.Patience, func() error {
 		_, err := io.CopyN(io.Discard, body, 1<<20)
 		netlab.Must(t, err)
-		sockets := l.relaySockets(t)
+		sockets := l.relaySockets(t, "")
 		if !slices.ContainsFunc(sockets, func(s socketMemory) bool { return s.receiveLimit >= 1<<20 }) {
 			return fmt.Errorf("no socket has a large buffer: %v", sockets)
 		}

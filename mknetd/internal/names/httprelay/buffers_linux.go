@@ -42,7 +42,9 @@ func (b *buffers) add(client, server *net.TCPConn) (remove func()) {
 	l := &legs{client: client, server: server}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if len(b.large) < maxLarge {
+	// A new connection comes first, because a sender with BBR takes a second to recover from a small window.
+	hasRoom := b.makeRoomLocked()
+	if hasRoom {
 		b.large = append(b.large, l)
 	} else {
 		l.set(shrink)
@@ -68,26 +70,35 @@ func without(all []*legs, l *legs) []*legs {
 	return slices.DeleteFunc(all, func(other *legs) bool { return other == l })
 }
 
-// balance takes large buffers from idle connections, and gives them to busy ones. It reports whether small ones remain.
+// makeRoomLocked reports whether one more connection may have large buffers. It may shrink an idle one for that.
+func (b *buffers) makeRoomLocked() bool {
+	if len(b.large) < maxLarge {
+		return true
+	}
+	at := slices.IndexFunc(b.large, (*legs).isIdle)
+	if at < 0 {
+		return false
+	}
+	b.large[at].set(shrink)
+	b.small = append(b.small, b.large[at])
+	b.large = slices.Delete(b.large, at, at+1)
+	return true
+}
+
+// balance gives large buffers to busy connections. It reports whether small ones remain.
 func (b *buffers) balance() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	idle := slices.DeleteFunc(slices.Clone(b.large), func(l *legs) bool { return l.wasBusy() || l.holdsData() })
 	for _, l := range slices.Clone(b.small) {
 		if !l.wasBusy() {
 			continue
 		}
-		if len(b.large) == maxLarge && len(idle) > 0 {
-			idle[0].set(shrink)
-			b.large = without(b.large, idle[0])
-			b.small = append(b.small, idle[0])
-			idle = idle[1:]
+		if hasRoom := b.makeRoomLocked(); !hasRoom {
+			break
 		}
-		if len(b.large) < maxLarge {
-			l.set(grow)
-			b.small = without(b.small, l)
-			b.large = append(b.large, l)
-		}
+		l.set(grow)
+		b.small = without(b.small, l)
+		b.large = append(b.large, l)
 	}
 	b.balancing = len(b.small) > 0
 	return b.balancing
@@ -101,8 +112,10 @@ func (l *legs) wasBusy() bool {
 	return l.carriedBytes >= before+smallBytes
 }
 
-func (l *legs) holdsData() bool {
-	return hasUndelivered(tcpInfo(l.client)) || hasUndelivered(tcpInfo(l.server))
+// isIdle reports whether the connection is silent, and its buffers are empty.
+func (l *legs) isIdle() bool {
+	info := tcpInfo(l.client)
+	return silenceOf(info) > balanceInterval && !hasUndelivered(info) && !hasUndelivered(tcpInfo(l.server))
 }
 
 func (l *legs) set(size func(fd int) error) {
