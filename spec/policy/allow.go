@@ -46,7 +46,6 @@ func (r GroupEgress) portsKey() string { return fmt.Sprint(r.Protocol, r.Ports) 
 
 func keyOf(ports string, peer Peer) peerKey {
 	key := peerKey{ports: ports, peer: peer}
-	key.peer.SaysTCP = false
 	if peer.Group != nil {
 		key.group, key.peer.Group = peer.Group.Name, nil
 	}

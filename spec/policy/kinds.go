@@ -157,7 +157,6 @@ type Peer struct {
 	Domain  string       `json:"domain,omitempty"`
 	Private bool         `json:"private,omitempty"`
 	Address netip.Addr   `json:"address,omitzero"` // see Domain
-	SaysTCP bool         `json:"-"`                // only in an allow list: the entry has a /tcp that its port implies
 }
 
 // Ref names another document.

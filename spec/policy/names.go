@@ -19,13 +19,25 @@ func (rs Rules) NeedsResolver() bool {
 // Reachable returns the rules whose domains count. In a NetworkACL they end with the first rule
 // that matches every packet.
 func (rs Rules) Reachable() []Rule {
-	last := slices.IndexFunc(rs.List, func(r Rule) bool {
-		return r.Protocol == AnyProtocol && slices.ContainsFunc(r.CIDRs, isWhole) && slices.ContainsFunc(r.CIDRs6, isWhole)
-	})
+	last := slices.IndexFunc(rs.List, Rule.matchesAll)
 	if last < 0 || rs.Tier != TierACL {
 		return rs.List
 	}
 	return rs.List[:last+1]
+}
+
+func (r Rule) matchesAll() bool {
+	return r.Protocol == AnyProtocol && slices.ContainsFunc(r.CIDRs, isWhole) && slices.ContainsFunc(r.CIDRs6, isWhole)
+}
+
+// Confines reports whether a NetworkACL, or the groups and the list, deny egress by default, and so close something.
+// Kubernetes defines its own policies for the packets of a pod's first network, so they do not count.
+func (rs Rules) Confines() bool {
+	if rs.Direction != Egress || rs.Tier > TierGroups || rs.Default != Deny || rs.Audit {
+		return false
+	}
+	first := slices.IndexFunc(rs.List, func(r Rule) bool { return r.Action == Deny || r.matchesAll() })
+	return first < 0 || rs.List[first].Action == Deny
 }
 
 func isWhole(p netip.Prefix) bool { return p.Bits() == 0 }

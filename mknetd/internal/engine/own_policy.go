@@ -31,7 +31,7 @@ func (e *Engine) ChangeList(
 		return api.PolicyChange{}, edit.Failed(err)
 	}
 	var ns *netns.Namespace // only if a pod's list begins or ends
-	enforced := l.ActiveMode() == api.ListEnforce
+	enforced := l.Confines()
 	if isCNIPod(ep) && enforced != lists.IsEnforced(ep) {
 		var unlockNS func()
 		ep, ns, unlockNS, err = e.lockNamespace(ctx, ep)

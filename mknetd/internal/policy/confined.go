@@ -8,7 +8,7 @@ import (
 )
 
 // Confines reports whether an endpoint is confined: its list, a SecurityGroup, a NetworkACL or its pod's annotation
-// denies the egress that no rule allows. Each list of Docker and podman counts, because it is meant for all networks
+// passes policy.Rules.Confines. Each list of Docker and podman counts, because it is meant for all networks
 // of its container.
 func (m *Manager) Confines(ep endpoint.Endpoint) bool {
 	return traits.IsContainerWithList(ep) || m.enforcer.ClosesEgress(ep.Address) ||

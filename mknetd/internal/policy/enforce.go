@@ -8,7 +8,6 @@ import (
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/policy/enforcer"
-	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/policydir"
 	"mknet/mknetd/internal/records"
 	"mknet/mknetd/internal/records/published"
@@ -47,7 +46,6 @@ func (m *Manager) enforcedEndpoint(ep endpoint.Endpoint) enforcer.Endpoint {
 		Probes:     m.cfg.NodeProbes == endpoint.Allow,
 		Own:        string(ep.Policy),
 		Denied:     string(ep.Denied),
-		SkipsProxy: lists.SkipsChecks(ep, m.cfg.Proxy),
 	}
 	if ep.Denied != "" {
 		out.Servers = m.dnsServers(ep)

@@ -297,60 +297,18 @@ func TestTargetsBehindAProxy(t *testing.T) {
 	})
 }
 
-func TestOnlyAnEntryWithTCPSkipsTheChecks(t *testing.T) {
-	const byAddress, byName = "203.0.113.2:3128", proxyName + ":3128"
-	l := newLab(t, fmt.Sprintf("proxy: [%s, %s]", byName, byAddress))
+func TestNoEntrySkipsTheChecks(t *testing.T) {
+	l := newLab(t, proxyKey)
 	l.echo(t, 22)
-	l.startProxy(t, "squid")
-	isChecked := func(t *testing.T, b *box) {
-		t.Helper()
+	l.startProxy(t, "tinyproxy")
+	for i, list := range []string{
+		"203.0.113.2:3128/tcp ok.test", proxyName + ":3128/tcp", "egress: [{to: [{cidr: 203.0.113.2/32}]}]",
+	} {
+		b := l.bootBehind(t, "veth", fmt.Sprint("box", i), list)
 		b.toProxy(t, netlab.IPv4).send(t, connectTo("bad.test:22", password)).isRefused(t)
 	}
-	skips := func(t *testing.T, b *box) client {
-		t.Helper()
-		sites.Resolve(t, b.Workload, proxyName)
-		return b.toProxy(t, netlab.IPv4).tunnel(t, "bad.test:22").greeted(t)
-	}
-	b := l.bootBehind(t, "veth", "box", "ok.test "+byAddress+" "+byName+
-		" 203.0.113.2/31:3128/tcp 203.0.113.2:3000-4000/tcp 203.0.113.2:22/tcp *.proxy.test:3128/tcp")
-	isChecked(t, b)
-	isChecked(t, l.bootBehind(t, "veth", "with-policy",
-		"egress: [{to: [{cidr: 203.0.113.2/32}, {domain: ok.test}], protocol: tcp, ports: [{port: 3128}]}]"))
-
-	b = l.bootBehind(t, "veth", "edited", "ok.test:22 "+byAddress)
-	relayed := b.toProxy(t, netlab.IPv4).tunnel(t, "ok.test:22").greeted(t)
-	out := netlab.Run(t, l.Daemon, "policy", "allow", "edited", "--config", l.Config, byAddress+"/tcp")
-	if strings.Contains(out, "unchanged") {
-		t.Errorf("allow has opened the proxy, but says %q", out)
-	}
-	open := b.toProxy(t, netlab.IPv4).tunnel(t, "bad.test:22").greeted(t)
-	sites.Carry(t, relayed, relayed, []byte("an older tunnel stays"))
-	l.Stop(t)
-	l.Start(t)
-	netlab.Must(t, open.SetDeadline(time.Now().Add(3*node.Patience)))
-	b.toProxy(t, netlab.IPv4).tunnel(t, "bad.test:22").greeted(t)
-	sites.Carry(t, open, open, []byte("before"))
-	l.Confine(t, "edited", "ok.test:22 "+byAddress) // the same rules
-	isChecked(t, b)
-	_, _ = io.WriteString(open, "after") // the read reports the reset
-	if _, err := open.in.ReadByte(); err == nil || os.IsTimeout(err) {
-		t.Errorf("the open tunnel: %v, want a reset", err)
-	}
-
-	b = l.bootBehind(t, "veth", "named", "ok.test "+byName+"/tcp")
-	l.WantTrace(t, "named", "bad.test:22", "reaches every site")
-	skips(t, b)
-	b.policy(t, "revoke", byName)
-	isChecked(t, b)
-	l.WantTrace(t, "named", "bad.test:22", "no: ", "bad.test:22 is refused")
-	b.policy(t, "allow", byName+"/tcp")
-	skips(t, b)
-	denying := l.bootBehind(t, "veth", "denying", "ok.test "+byName+"/tcp")
-	skips(t, denying)
-	denying.policy(t, "deny", "bad.test")
-	isChecked(t, denying)
-	l.ApplyPolicy(t, strings.Replace(node.ClosePort82, "protocol: tcp, ports: [{port: 82}]", "domain: git.test", 1))
-	isChecked(t, b)
+	open := l.bootBehind(t, "veth", "open", "egress: [{protocol: all}]")
+	open.toProxy(t, netlab.IPv4).tunnel(t, "bad.test:22").greeted(t)
 }
 
 func TestFinalDotInATunnel(t *testing.T) {

@@ -63,20 +63,6 @@ func (g Grant) isImplied() bool {
 	})
 }
 
-// saysTCP reports whether an entry for one port of one host has a needless /tcp. That skips the checks at a proxy.
-func (s service) saysTCP(peer policy.Peer) bool {
-	isOnePort := s.ports.From == s.ports.To && (peer.Domain != "" || peer.CIDR.IsSingleIP())
-	return s.protocol == policy.TCP && !s.implied && isOnePort && len(checksFor(peer, s.ports)) == 0
-}
-
-// SkipsChecks reports whether an entry says HOST:PORT/tcp for one of these proxies. A list with a deny entry keeps
-// the checks, because only they can enforce it.
-func (s Set) SkipsChecks(proxies []string) bool {
-	return len(s.Denials) == 0 && slices.ContainsFunc(Grants(s.Rules...), func(g Grant) bool {
-		return g.Peer.SaysTCP && slices.Contains(proxies, g.spell(true))
-	})
-}
-
 // withoutChecks is the inverse of withChecks: it joins the grants of one site that have neighbouring ports.
 func withoutChecks(grants []Grant) (joined []Grant) {
 	for _, g := range grants {

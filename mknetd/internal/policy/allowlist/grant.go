@@ -62,7 +62,7 @@ func (g Grant) peerText() string {
 }
 
 // String returns the grant as a list would spell it, for messages.
-func (g Grant) String() string { return g.spell(g.isImplied() && !g.Peer.SaysTCP) }
+func (g Grant) String() string { return g.spell(g.isImplied()) }
 
 // spell leaves out the protocol if it is implied.
 func (g Grant) spell(implied bool) string {

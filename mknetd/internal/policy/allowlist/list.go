@@ -175,7 +175,6 @@ func (l *List) addOne(o Options, it item, e entry) error {
 		if idle == nil && !o.Idle {
 			idle = e.whyIdle(s)
 		}
-		e.peer.SaysTCP = o.Cluster == nil && s.saysTCP(e.peer)
 		if idle == nil || o.Stored { // a stored list keeps its policy
 			l.addRules(e.peer, withChecks(e.peer, s)...)
 		}

@@ -42,10 +42,7 @@ func (g Grant) covers(other Grant) bool {
 func (s Set) overlap(hostPorts []uint16, partners func(Grant) []Grant) Set {
 	shared := Set{HostPorts: withoutPorts(s.HostPorts, withoutPorts(s.HostPorts, hostPorts))}
 	for _, g := range Grants(s.Rules...) {
-		others := partners(g)
-		saysTCP := func(other Grant) bool { return other.Peer.SaysTCP && other.Opens(g) }
-		g.Peer.SaysTCP = g.Peer.SaysTCP && slices.ContainsFunc(others, saysTCP)
-		g.Ports = subtractPorts(g.Ports, g.portsWithout(others))
+		g.Ports = subtractPorts(g.Ports, g.portsWithout(partners(g)))
 		if len(g.Ports) > 0 {
 			shared.Rules = append(shared.Rules, g.rule())
 		}

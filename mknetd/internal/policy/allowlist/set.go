@@ -59,10 +59,6 @@ func (s Set) Beyond(held Set) Set {
 	byPeer := map[policy.Peer][]Grant{}
 	for _, g := range Grants(held.Rules...) {
 		byPeer[g.Peer] = append(byPeer[g.Peer], g)
-		if g.Peer.SaysTCP { // it includes the entry without /tcp
-			g.Peer.SaysTCP = false
-			byPeer[g.Peer] = append(byPeer[g.Peer], g)
-		}
 	}
 	more := Set{HostPorts: withoutPorts(s.HostPorts, held.HostPorts), Denials: s.Denials.without(held.Denials)}
 	for _, wanted := range Grants(s.Rules...) {

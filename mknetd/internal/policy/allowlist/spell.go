@@ -39,11 +39,10 @@ func (g Grant) word() string {
 	return text
 }
 
-// Joined returns the same few rules for equal grants in any order. They are for a policy, so they lack SaysTCP.
+// Joined returns the same few rules for equal grants in any order.
 func Joined(rules []policy.GroupEgress) []policy.GroupEgress {
 	var single []policy.GroupEgress
 	for _, g := range Grants(rules...) {
-		g.Peer.SaysTCP = false
 		for _, ports := range g.Ports {
 			single = append(single, Grant{g.Peer, g.Protocol, []policy.PortRange{ports}}.rule())
 		}

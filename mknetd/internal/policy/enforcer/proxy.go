@@ -6,7 +6,7 @@ import (
 	"mknet/spec/policy"
 )
 
-// UseProxy leads the connections of endpoints with a list to the company's proxy through the relay.
+// UseProxy leads the connections of confined endpoints to the company's proxy through the relay.
 // Call it before Apply.
 func (e *Enforcer) UseProxy(hasName bool) {
 	e.mu.Lock()
@@ -15,13 +15,15 @@ func (e *Enforcer) UseProxy(hasName bool) {
 	e.proxyHasName = hasName
 }
 
-// proxyFlagsLocked returns the flags that a point needs for the proxy. A policy of mere addresses needs none.
-func (e *Enforcer) proxyFlagsLocked(p point, skips bool) (uint32, error) {
+// proxyFlagsLocked returns the flags that a point needs for the proxy. Deny entries, audit mode and names need the
+// relay too, even if the endpoint is not confined.
+func (e *Enforcer) proxyFlagsLocked(p point, ep *endpoint) (uint32, error) {
 	const groupNames = pointNames << policy.TierGroups
-	if !e.hasProxy || p.Flags&(pointNames|groupNames|pointReject|pointAudit|pointDenials|pointPodList) == 0 {
+	if !e.hasProxy || ep == nil {
 		return 0, nil
 	}
-	if skips && p.Flags&pointNames == 0 { // no list overrides the names of a NetworkACL
+	confined := slices.ContainsFunc(ep.rules(), policy.Rules.Confines)
+	if !confined && p.Flags&(pointNames|groupNames|pointAudit|pointDenials) == 0 {
 		return 0, nil
 	}
 	flags := pointProxy | pointTLS | pointHTTP

@@ -9,8 +9,6 @@ import (
 	"mknet/spec/endpoint"
 )
 
-var proxies = []string{"192.0.2.1:3128", "[2001:db8::1]:3128", "proxy.test:3128", "proxy.test:80"}
-
 func storedList(t *testing.T, entries string) List {
 	t.Helper()
 	set, err := allowlist.ReadWords(strings.Fields(entries))
@@ -20,29 +18,6 @@ func storedList(t *testing.T, entries string) List {
 	return List{Part: Part{Mode: api.ListEnforce, Entries: set}}
 }
 
-func skips(l List) bool { return SkipsChecks(endpoint.Endpoint{List: l.Encode()}, proxies) }
-
-func TestOnlyTCPForTheProxySkipsItsChecks(t *testing.T) {
-	for entries, want := range map[string]bool{
-		"192.0.2.1:3128/tcp":                  true,
-		"192.0.2.1:3128/tcp !bad.test":        false,
-		"192.0.2.1:3128/tcp !192.0.2.1":       false,
-		"192.0.2.1:80,3128/tcp":               true,
-		"[2001:db8::1]:3128/tcp":              true,
-		"proxy.test:3128/tcp/private":         true,
-		"192.0.2.1:3128 192.0.2.1:22/tcp":     false,
-		"192.0.2.1:3128/udp a.test:3128/tcp":  false,
-		"192.0.2.0/24:3128/tcp *:3128/tcp":    false,
-		"192.0.2.1:*/tcp !192.0.2.1:3128/tcp": false,
-		// Earlier releases have stored these for other reasons.
-		"proxy.test:80/tcp proxy.test:80-3128/tcp": false,
-	} {
-		if got := skips(storedList(t, entries)); got != want {
-			t.Errorf("%s: skips is %t, want %t", entries, got, want)
-		}
-	}
-}
-
 func TestNeedlessTCPChangesNoPolicy(t *testing.T) {
 	got := Compile(storedList(t, "a.test:22/tcp a.test:22 192.0.2.1:22/tcp"), Place{}).PolicyText()
 	if want := Compile(storedList(t, "a.test:22 192.0.2.1:22"), Place{}).PolicyText(); got != want {
@@ -50,12 +25,27 @@ func TestNeedlessTCPChangesNoPolicy(t *testing.T) {
 	}
 }
 
-func TestRestartKeepsTCPOnlyIfBothListsSayIt(t *testing.T) {
-	start := storedList(t, "proxy.test:3128/tcp")
-	for entries, want := range map[string]bool{"proxy.test:3128": false, "proxy.test:3128/tcp": true} {
-		next := start.Inheriting(Edits{Part: storedList(t, entries).Part, Replaces: true}, true)
-		if got := next.Held().Words(); skips(next) != want || len(got) != 1 || got[0] != entries {
-			t.Errorf("after set %s: the list has %q, and skips is %t", entries, got, skips(next))
+// Format 10 stores the /tcp of an entry for a proxy.
+func TestStoredTCPOpensAsThePlainEntry(t *testing.T) {
+	l, err := Of(endpoint.Endpoint{List: `{"mode":"enforce","entries":["192.0.2.1:3128/tcp","proxy.test:3128/tcp/private"],` +
+		`"operator":{"revoked":["192.0.2.1:3128/tcp"]}}`})
+	if got := strings.Join(l.Held().Words(), " "); err != nil || got != "proxy.test:3128/private" {
+		t.Errorf("the list has %q, %v; want proxy.test:3128/private", got, err)
+	}
+}
+
+func TestListConfinesOnlyIfItClosesSomething(t *testing.T) {
+	for text, want := range map[string]bool{
+		`{"egress":[{"protocol":"all"}]}`:                             false,
+		`{"egress":[{"protocol":"all"}],"egressDefault":"reject"}`:    false,
+		`{"egress":[{"protocol":"all"}],"deny":["bad.test"]}`:         true,
+		`{"egress":[{"protocol":"tcp"}]}`:                             true,
+		`{"egress":[{"protocol":"all","to":[{"cidr":"0.0.0.0/0"}]}]}`: true,
+		`{"egress":[{"protocol":"tcp"}],"egressDefault":"audit"}`:     false,
+		`{"ingress":[{"protocol":"tcp"}]}`:                            false,
+	} {
+		if got := IsEnforced(endpoint.Endpoint{Policy: endpoint.Policy(text)}); got != want {
+			t.Errorf("%s: confines is %t, want %t", text, got, want)
 		}
 	}
 }

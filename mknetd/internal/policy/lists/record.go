@@ -25,22 +25,21 @@ const (
 // IsJob reports whether an endpoint is in one of these networks.
 func IsJob(ep endpoint.Endpoint) bool { return ep.Network == RunNetwork || ep.Network == ChildNetwork }
 
-// IsEnforced reports whether an endpoint's own list or policy closes the egress that it does not name.
+// IsEnforced reports whether an endpoint's own list or policy confines it.
 func IsEnforced(ep endpoint.Endpoint) bool {
 	if ep.Policy == "" {
 		return false
 	}
 	l, err := Of(ep)
-	return err != nil || l.ActiveMode() == api.ListEnforce // an unreadable policy allows nothing
+	return err != nil || l.Confines() // an unreadable policy allows nothing
 }
 
-// SkipsChecks reports whether an endpoint's list says /tcp for one of the company's proxies.
-func SkipsChecks(ep endpoint.Endpoint, proxies []string) bool {
-	if len(proxies) == 0 || !strings.Contains(string(ep.List), "/tcp") { // most lists need no parsing
-		return false
-	}
-	l, err := Of(ep)
-	return err == nil && l.Held().SkipsChecks(proxies)
+// Confines is policy.Rules.Confines for a list. Only a policy's rule can open all egress, so entries need no compiling.
+func (l List) Confines() bool {
+	sum := l.sum()
+	spec := policy.SecurityGroupSpec{Egress: sum.Policy.Spec().Egress, EgressDefault: policy.Reject}
+	closes := len(sum.Entries.Denials) > 0 || policy.Own(spec).Rules(policy.Egress).Confines()
+	return closes && sum.mode() == api.ListEnforce
 }
 
 // RelayAddress returns the Gateway of a Place.
