@@ -21,6 +21,7 @@ const (
 	FlowAudited   = "audit"     // only `egressDefault: audit` has allowed it
 	FlowAlias     = "cname"     // a query for a name to which the CNAME of an allowed one has led
 	FlowNotFound  = "not-found" // a second record of a query: the server knows no such name
+	FlowFailed    = "failed"    // the company's proxy was not reachable, or mknet could not look up the target
 	FlowsTooFast  = "rate"      // the kernel has dropped these queries, because they exceeded names.rate
 	FlowsOverrun  = "overrun"   // the endpoint had used up its share of the kernel's buffer
 	FlowsExpired  = "expired"   // newer records have replaced them in mknetd's history

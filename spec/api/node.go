@@ -7,3 +7,6 @@ const NodeSuffix = ".node"
 // CauseNotJoined is the code of a HealthCause: the node does not have its routes to the other
 // nodes, or the policies of the cluster.
 const CauseNotJoined = "cluster-not-joined"
+
+// CauseProxyClosed is the code of a HealthCause: the checks at the company's proxy are not in force yet.
+const CauseProxyClosed = "proxy-closed"

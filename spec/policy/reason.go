@@ -18,6 +18,7 @@ const (
 	Related       Reason = 212 // an ICMP error about a known flow
 	FlowLimit     Reason = 213 // allowed, but the endpoint has too many flows to remember this one
 	NoRelay       Reason = 214 // an http rule needs the relay, and none runs
+	NoProxies     Reason = 215 // the port is that of the key proxy, whose addresses are not known yet
 
 	// Each tier has two reasons, see Tier.
 	ACLPass      Reason = 300
@@ -51,6 +52,7 @@ var reasonNames = map[Reason]string{
 	NoFragment: "first fragment not seen", ConntrackMiss: "conntrack miss", ConntrackHit: "conntrack hit",
 	ConntrackOld: "conntrack entry judged again", ConntrackFull: "conntrack full", Related: "related to a live flow",
 	FlowLimit: "endpoint at its limit of flows",
+	NoProxies: "the port of the key proxy is closed until mknetd names knows the proxy's addresses",
 	NoRelay:   "the HTTP relay does not run (it is a part of mknetd names)",
 	ToRelay:   "to the HTTP relay, which sends it again",
 	ACLPass:   "acl pass", ACLDrop: "acl drop", GroupPass: "sg pass", GroupDrop: "sg drop",

@@ -9,6 +9,7 @@ import (
 	"mknet/internal/link/watch"
 	"mknet/internal/linux/netns"
 	"mknet/mknetd/internal/kernel/datapath"
+	"mknet/mknetd/internal/names/targets"
 	"mknet/mknetd/internal/policy/enforcer"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -26,6 +27,7 @@ type View struct {
 	policy interface {
 		Datapath() *datapath.Datapath
 		Enforcer() *enforcer.Enforcer
+		LookUpSite(host string) (targets.Site, error)
 	}
 }
 
@@ -42,6 +44,9 @@ func (v View) Documents(a netip.Addr, tier policy.Tier) []policy.Key {
 }
 
 func (v View) UsesResolver(a netip.Addr) bool { return v.policy.Enforcer().UsesResolver(a) }
+
+// LookUpSite asks the resolver about the target of a request to the company's proxy.
+func (v View) LookUpSite(host string) (targets.Site, error) { return v.policy.LookUpSite(host) }
 
 // LastHop says whether a shim or a guest takes the packets of an endpoint.
 func (v View) LastHop(ctx context.Context, ep endpoint.Endpoint) (api.TraceStation, error) {

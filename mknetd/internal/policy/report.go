@@ -35,6 +35,12 @@ func (m *Manager) Report(h *api.Health) {
 	if dp := m.Datapath(); dp != nil && dp.LacksFastPath() {
 		add(false, api.HealthCause{Code: "no-fast-path", Message: "fastPath is on, but an uplink has no fast path"})
 	}
+	if dp := m.Datapath(); dp != nil {
+		if err := dp.ProxyTrouble(); err != nil {
+			text := "the proxy is closed to confined workloads: " + err.Error()
+			add(true, api.HealthCause{Code: api.CauseProxyClosed, Message: text})
+		}
+	}
 	if c := m.ebpf.collected.Load(); c != nil && len(c.Limited) > 0 {
 		for _, ep := range m.store.List() {
 			if slices.Contains(c.Limited, ep.Address) {

@@ -23,6 +23,7 @@ import (
 	"mknet/internal/linux/netns"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/firewall"
+	"mknet/mknetd/internal/names/targets"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -41,6 +42,8 @@ type View interface {
 	// Documents returns the documents of a tier, if they are known.
 	Documents(a netip.Addr, tier policy.Tier) []policy.Key
 	UsesResolver(a netip.Addr) bool
+	// LookUpSite asks the resolver about the target of a request to the company's proxy.
+	LookUpSite(host string) (targets.Site, error)
 	// LastHop describes the shim or the NIC of a child or a guest. Packets do not show it.
 	LastHop(ctx context.Context, ep endpoint.Endpoint) (api.TraceStation, error)
 }
@@ -130,13 +133,16 @@ func (t *Tracer) Trace(ctx context.Context, req api.TraceRequest) (reply api.Tra
 	if j.lastHops, err = t.lastHops(ctx, from.ep, to.ep); err != nil {
 		return reply, err
 	}
+	var name string
 	if domain == "" {
-		return t.runWhole(ctx, j, to.ep)
+		reply, err = t.runWhole(ctx, j, to.ep)
+	} else {
+		name = t.fullName(j.sender, domain)
+		reply, err = t.traceToName(ctx, j, name)
 	}
-	name := t.fullName(j.sender, domain)
-	reply, err = t.traceToName(ctx, j, name)
 	isAnswered := reply.Verdict == api.Passes && !strings.HasPrefix(reply.Because, onlyPasses)
-	if isAnswered || j.Protocol != policy.TCP || j.watch > 0 || t.View.Datapath() == nil {
+	isToSite := j.sender != nil && to.ep == nil && j.Protocol == policy.TCP
+	if isAnswered || !isToSite || j.watch > 0 || t.View.Datapath() == nil {
 		return reply, err
 	}
 	return t.tryProxy(ctx, j, name, reply, err)

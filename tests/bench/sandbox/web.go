@@ -38,7 +38,7 @@ http {
 }`
 
 // serveWeb answers with as many zeros as the path says, until this private host ends. It moves
-// all servers to public addresses, because a private one would skip the HTTP relay.
+// all servers to public addresses, because the lists open no private one.
 func (n *node) serveWeb() error {
 	arePublic.Store(true)
 	listener, err := net.FileListener(os.NewFile(uintptr(n.listener), "listener"))

@@ -1,8 +1,9 @@
 package hostnames
 
 import (
+	"bufio"
 	"fmt"
-	"io"
+	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -82,11 +83,9 @@ func TestNetworkACLAndPrivateAddresses(t *testing.T) {
 	l := newLab(t, "privateRanges: [203.0.113.2/32]")
 	b := l.boot(t, "veth", "box", "ok.test:80 far.test:80/private")
 	sites.Resolve(t, b.Workload, "far.test")
-	direct := sites.Dial(t, b.Workload, "203.0.113.2", 80)
-	_, err := io.WriteString(direct, "GET / HTTP/1.0\r\n\r\n") // the relay would refuse it
-	netlab.Must(t, err)
-	page, _ := io.ReadAll(direct)
-	netlab.Contains(t, string(page), "200 OK")
+	conn := sites.Dial(t, b.Workload, "203.0.113.2", 80)
+	private := client{conn.(*net.TCPConn), bufio.NewReader(conn)}
+	private.works(t, "far.test").send(t, get("bad.test", "/")).isRefused(t)
 
 	b.connect(t, netlab.IPv4).works(t, "ok.test")
 	l.DoctorSilent(t)

@@ -13,9 +13,9 @@ import (
 )
 
 const readyHelp = `Ready succeeds if mknetd accepts new endpoints and, in Kubernetes, has joined the
-cluster. It fails while endpoints have listed names, and none of these can resolve.
-It is the readiness probe of mknet's pods, so a rollout stops at the first node
-where it fails.
+cluster. It fails while endpoints have listed names, and none of these can resolve,
+and until the checks for the key proxy are in force. It is the readiness probe of
+mknet's pods, so a rollout stops at the first node where it fails.
 
 Exit status: 0 ready; 1 not ready; 2 wrong arguments, or no permission; 3 mknetd
 does not answer; 4 mknetd refused.`
@@ -31,7 +31,7 @@ func (p *Program) readyCommand() *cobra.Command {
 		}
 		var reasons []string
 		for _, cause := range health.Causes {
-			if cause.Blocks || cause.Code == api.CauseNotJoined {
+			if cause.Blocks || cause.Code == api.CauseNotJoined || cause.Code == api.CauseProxyClosed {
 				reasons = append(reasons, cause.Message)
 			}
 		}

@@ -124,7 +124,7 @@ const (
 
 var notes = map[flowring.Note]string{
 	flowring.NotFound: api.FlowNotFound, flowring.TooSoon: api.FlowsTooFast,
-	flowring.Alias: api.FlowAlias, flowring.Audited: api.FlowAudited,
+	flowring.Alias: api.FlowAlias, flowring.Audited: api.FlowAudited, flowring.Failed: api.FlowFailed,
 }
 
 func encodeRecord(b []byte, seq uint64, r *flowring.Record, rule string, others []string) []byte {

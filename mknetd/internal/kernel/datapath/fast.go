@@ -93,7 +93,7 @@ func (d *Datapath) loadFastPathLocked(f endpoint.Family, family uint32) error {
 	if err != nil {
 		return fmt.Errorf("read the objects: %w", err)
 	}
-	if err := errors.Join(setFamily(spec, f), spec.Variables["has_proxy"].Set(d.cfg.HasProxy)); err != nil {
+	if err := errors.Join(setFamily(spec, f), spec.Variables["has_proxy"].Set(len(d.cfg.Proxy) > 0)); err != nil {
 		return err
 	}
 	all, err := d.pins.For(spec, f)

@@ -36,7 +36,7 @@ func (d *Datapath) table(f endpoint.Family) nft.Table {
 	if h := d.hellos.of(f).Load(); h != nil {
 		features.TLS, programs.HelloFlow, programs.HelloReset = true, h.Flow, h.Reset
 		features.Checked = checkedTimeouts()
-		features.Proxy = d.cfg.HasProxy
+		features.Proxy = len(d.cfg.Proxy) > 0
 		programs.RelayedToProxy = h.RelayedToProxy
 		programs.BypassesRelay = h.BypassesRelay
 	}

@@ -78,7 +78,11 @@ func (d *Datapath) loadHellosLocked() error {
 		if err != nil {
 			return err
 		}
-		err = errors.Join(spec.Variables["fast_path"].Set(d.cfg.FastPath), spec.Variables["has_proxy"].Set(d.cfg.HasProxy))
+		err = errors.Join(
+			spec.Variables["fast_path"].Set(d.cfg.FastPath),
+			spec.Variables["has_proxy"].Set(len(d.cfg.Proxy) > 0),
+			spec.Variables["proxy_markers"].Set(d.cfg.proxyMarkers()),
+		)
 		if err != nil {
 			return err
 		}

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	dns "golang.org/x/net/dns/dnsmessage"
@@ -18,6 +19,7 @@ type server struct {
 	trials  *rate.Limiter
 	listed  context.Context // ends when SetServers removes it
 	remove  context.CancelFunc
+	wasUp   atomic.Bool // it has answered a probe
 
 	mu      sync.Mutex
 	heard   time.Time // its last reply
@@ -91,6 +93,8 @@ func (s *server) keepProbing() {
 			}
 			s.mu.Unlock()
 			<-pause
+		} else {
+			s.wasUp.Store(true)
 		}
 		cancel()
 		s.mu.Lock()

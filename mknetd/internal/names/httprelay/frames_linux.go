@@ -117,7 +117,7 @@ func (p frames) judgeOf(f flow) judge {
 		q.Client = f.client
 		q.Server = cmp.Or(q.Server, f.server.Addr())
 		frame := slices.Concat(make([]byte, ethernetAt), q.Frame(p.secret))
-		return p.send(frame, q.Server.Is6() || f.client.Addr().Is6(), loopbackIndex) == nil
+		return p.send(frame, q.Is6(), loopbackIndex) == nil
 	}
 }
 

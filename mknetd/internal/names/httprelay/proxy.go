@@ -3,18 +3,25 @@ package httprelay
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net"
 	"net/http"
 	"net/netip"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
 
+	"github.com/cilium/ebpf"
+
+	"mknet/internal/linux/confined"
 	"mknet/internal/text/lazyre"
 	"mknet/mknetd/internal/kernel/datapath/flowring"
+	"mknet/mknetd/internal/kernel/datapath/learned"
 	"mknet/mknetd/internal/kernel/datapath/listed"
+	"mknet/mknetd/internal/names/targets"
 )
 
 // policyInterval is the time after which a change of the policy ends a connection. The kernel knows only the proxy.
@@ -36,11 +43,48 @@ var (
 	noSite = lazyre.New(`(^|\.)(localhost|\d*|0x[\da-f]*)$`)
 )
 
+// The descriptors that a worker inherits behind its packet socket.
+const (
+	fdStub = confined.FirstDescriptor + 1 + iota
+	fdLookups
+)
+
+// company has what all connections to the company's proxy share.
+type company struct {
+	entries []string // the key proxy
+	secret  learned.Secret
+	stub    *ebpf.Program
+	sites   *targets.Cache
+}
+
+// openCompany needs root, because the eBPF library probes the kernel at the first use of a call.
+func openCompany(o orders) (*company, error) {
+	stub, err := ebpf.NewProgramFromFD(fdStub)
+	socket, failed := targets.Socket(os.NewFile(fdLookups, "lookups"))
+	if err := errors.Join(err, failed); err != nil {
+		return nil, err
+	}
+	_, _ = listed.Ask(stub, new(learned.Name), 0) // only for the probe
+	return &company{o.Proxies, o.Secret, stub, targets.NewCache(socket)}, nil
+}
+
+func (c *company) connect(f flow) *proxy {
+	client := f.client.Addr()
+	return &proxy{port: f.server.Port(), all: c.entries, Finder: targets.Finder{
+		Rules: func(text string) (listed.Reply, error) {
+			name := c.secret.Name(client, text)
+			return listed.Ask(c.stub, &name, 0)
+		},
+		LookUp: func(host string) (targets.Site, error) { return c.sites.LookUp(client, host) },
+	}}
+}
+
 // proxy is the state of a connection to the company's proxy.
 type proxy struct {
+	targets.Finder
 	port     uint16
 	all      []string                       // the key proxy
-	target   atomic.Pointer[listed.Request] // the latest allowed one
+	target   atomic.Pointer[targets.Target] // the latest allowed one
 	inTunnel bool                           // further requests are for that target
 }
 
@@ -76,28 +120,49 @@ func (c *connection) checkTarget(r *request) error {
 	q, isPlain := c.proxy.targetOf(r)
 	if !isPlain {
 		c.allows(listed.Request{Port: c.proxy.port, Fault: cmp.Or(r.fault, flowring.HelloNoName)}) // for the record
-		return refusal("a request to the proxy needs HTTP/1, and a URL or CONNECT with the plain name or address of a site")
+		return forbidden("a request to the proxy needs HTTP/1, and a URL or CONNECT with the plain name or address of a site")
+	}
+	site := net.JoinHostPort(r.URL.Hostname(), strconv.Itoa(int(q.Port)))
+	t, err := c.proxy.Find(q)
+	if err != nil {
+		q.Fault = flowring.HelloFailed
+		c.allows(q) // for the record
+		return refusal{http.StatusServiceUnavailable, "cannot check " + site + ": " + err.Error()}
+	}
+	isConnect := r.Method == http.MethodConnect
+	if isConnect || t.Name == "" {
+		t.Unchecked = true
+		t.Quiet = true
+		t.Unchecked = c.allows(t.Request)
+	}
+	if !isConnect && !t.Unchecked && t.Name == "" { // the proxy would make this address the Host
+		t.Fault = flowring.HelloNoName
 	}
 	last := c.proxy.target.Load()
-	q.Quiet = last != nil && last.Name == q.Name && last.Server == q.Server && last.Port == q.Port
-	if !c.allowsAgain(q) {
-		return refusal("the policy does not allow " + net.JoinHostPort(r.URL.Hostname(), strconv.Itoa(int(q.Port))))
+	t.Quiet = last != nil && last.Name == t.Name && last.Server == t.Server && last.Port == t.Port
+	if !c.allowsAgain(t.Request) {
+		return forbidden("the policy does not allow " + site + whyClosed(t))
 	}
-	q.Quiet = true
-	if r.Method == http.MethodConnect {
-		q.Unchecked = true
-		q.Unchecked = c.allows(q)
-		switch {
-		case q.Unchecked:
-			r.tunnel = ofAnyBytes
-		case q.Port == httpPort:
-			r.tunnel = ofRequests
-		default:
-			r.tunnel = ofTLS
-		}
+	switch {
+	case !isConnect:
+	case t.Unchecked:
+		r.tunnel = ofAnyBytes
+	case t.Port == httpPort:
+		r.tunnel = ofRequests
+	default:
+		r.tunnel = ofTLS
 	}
-	c.proxy.target.Store(&q)
+	t.Quiet = true
+	c.proxy.target.Store(&t)
 	return nil
+}
+
+// whyClosed explains a refusal that no entry can cure.
+func whyClosed(t targets.Target) string {
+	if slices.ContainsFunc(t.Addresses, func(a listed.Address) bool { return a.Flags&listed.Closed != 0 }) {
+		return ": no proxy may lead to this host, its workloads or a link-local address, so put it into no_proxy"
+	}
+	return ""
 }
 
 // allowsAgain is allows, but records a refusal even if the question is quiet.
@@ -109,15 +174,26 @@ func (c *connection) allowsAgain(q listed.Request) bool {
 	return c.allows(q)
 }
 
-// allowsInTunnel judges the name of a hello or request. Except in audit mode, it must be that of the CONNECT.
+// allowsInTunnel judges the name of a hello or request. Except in audit mode, it must be that of the CONNECT, or one
+// that the endpoint has resolved to the CONNECT's address.
 func (c *connection) allowsInTunnel(name string, fault flowring.Hello) bool {
-	q := *c.proxy.target.Load()
-	if fault != 0 || name != q.Name {
-		q.Name = cmp.Or(name, q.Name)
-		q.Fault = cmp.Or(fault, flowring.HelloUnpaired)
-		q.Quiet = false
+	t := *c.proxy.target.Load()
+	if fault == 0 && name == t.Name {
+		return c.allowsAgain(t.Request)
 	}
-	return c.allowsAgain(q)
+	t.Name = cmp.Or(name, t.Name)
+	q := t.Request
+	q.Quiet = false
+	if fault != 0 || !q.Server.IsValid() {
+		q.Fault = cmp.Or(fault, flowring.HelloUnpaired)
+		return c.allows(q)
+	}
+	q.Addresses = []listed.Address{{Addr: q.Server, Flags: q.Addresses[0].Flags | listed.Paired}}
+	if !c.allows(q) {
+		return false
+	}
+	c.proxy.target.Store(&t) // from now on only this name counts, even if its lookup expires
+	return true
 }
 
 // followPolicy calls revoke when the policy no longer allows the latest target.
@@ -129,7 +205,11 @@ func (c *connection) followPolicy(ctx context.Context, revoke func()) {
 			return
 		case <-ticks:
 		}
-		if q := c.proxy.target.Load(); q != nil && !c.allowsAgain(*q) {
+		latest := c.proxy.target.Load()
+		if latest == nil {
+			continue
+		}
+		if t, err := c.proxy.CheckAliases(*latest); err != nil || !c.allowsAgain(t.Request) {
 			revoke()
 			return
 		}

@@ -130,7 +130,7 @@ func (e *exchange) finalResponse(in *bufio.Reader, out *tee) (*http.Response, er
 	}
 	for {
 		out.holds = e.endsConnection()
-		r, err := http.ReadResponse(in, asked)
+		r, err := e.readResponse(in, asked)
 		out.holds = false
 		if err != nil || r.StatusCode >= http.StatusOK || r.StatusCode == http.StatusSwitchingProtocols {
 			e.decideBody(bodyRefused)
@@ -143,6 +143,18 @@ func (e *exchange) finalResponse(in *bufio.Reader, out *tee) (*http.Response, er
 			return nil, err
 		}
 	}
+}
+
+// readResponse skips the fields of a 2xx to CONNECT, because they frame nothing (RFC 9110, section 9.3.6).
+func (e *exchange) readResponse(in *bufio.Reader, asked *http.Request) (*http.Response, error) {
+	if e.tunnel != noTunnel {
+		start, _ := in.Peek(len("HTTP/1.1 2")) // ReadResponse reports an error
+		if bytes.HasPrefix(start, []byte("HTTP/1.")) && bytes.HasSuffix(start, []byte(" 2")) {
+			_, err := readFields(in, nil)
+			return &http.Response{StatusCode: http.StatusOK}, err
+		}
+	}
+	return http.ReadResponse(in, asked)
 }
 
 // passBody sends the rest of a response. It lets the kernel splice a body of known length.

@@ -71,17 +71,38 @@ func (p *privacy) isPrivate(a netip.Addr) (bool, error) {
 	if within(p.ranges, a) || a.Is6() && (!global.Contains(a) || within(tunnels, a)) {
 		return true, nil
 	}
+	routes, err := p.routesTo(a)
+	return slices.ContainsFunc(routes, func(r netlink.Route) bool {
+		return r.Type != unix.RTN_UNICAST || inOwnSubnet(a, r) || r.Gw == nil && p.isNear(a, r.LinkIndex)
+	}), err
+}
+
+// isOfNode reports whether the host or one of its endpoints has the address.
+func (p *privacy) isOfNode(a netip.Addr) (bool, error) {
+	routes, err := p.routesTo(p.nat64.Translate(a))
+	return slices.ContainsFunc(routes, func(r netlink.Route) bool {
+		if r.Type != unix.RTN_UNICAST || r.Gw != nil { // a child is behind a gateway too, but in a pool
+			return r.Type != unix.RTN_UNICAST
+		}
+		link, err := p.netlink.LinkByIndex(r.LinkIndex)
+		return err != nil || isOfEndpoint(link)
+	}), err
+}
+
+func isOfEndpoint(link netlink.Link) bool {
+	return link.Attrs().Group&endpoint.AnyGroupMask == endpoint.AnyGroup
+}
+
+func (p *privacy) routesTo(a netip.Addr) ([]netlink.Route, error) {
 	routes, err := p.netlink.RouteGet(a.AsSlice())
 	var errno unix.Errno
 	// No route, or one of the types unreachable, prohibit and blackhole, or no IPv6.
 	if errors.As(err, &errno) && slices.Contains([]unix.Errno{unix.ENETUNREACH, unix.EHOSTUNREACH, unix.EACCES, unix.EINVAL, unix.EOPNOTSUPP}, errno) {
-		return false, nil
+		return nil, nil
 	} else if err != nil {
-		return false, fmt.Errorf("find the route to %s: %w", a, err)
+		return nil, fmt.Errorf("find the route to %s: %w", a, err)
 	}
-	return slices.ContainsFunc(routes, func(r netlink.Route) bool {
-		return r.Type != unix.RTN_UNICAST || inOwnSubnet(a, r) || r.Gw == nil && p.isNear(a, r.LinkIndex)
-	}), nil
+	return routes, nil
 }
 
 // inOwnSubnet finds the host's IPv6 neighbours if it reaches them through the router, as with
@@ -96,7 +117,7 @@ func inOwnSubnet(a netip.Addr, r netlink.Route) bool {
 // counts too.
 func (p *privacy) isNear(a netip.Addr, linkIndex int) bool {
 	link, err := p.netlink.LinkByIndex(linkIndex)
-	if err != nil || link.Attrs().Group&endpoint.AnyGroupMask == endpoint.AnyGroup {
+	if err != nil || isOfEndpoint(link) {
 		return true
 	}
 	if a.Is4() {

@@ -51,34 +51,52 @@ func startChild(mapsDir string, s *sockets, settings Settings) (*child, error) {
 	}
 	defer maps.Close()
 	var pinned []*ebpf.Map
-	for i, name := range append([]string{"host_programs"}, connectionMaps(mapsDir)...) {
-		m, err := ebpf.LoadPinnedMap(filepath.Join(mapsDir, name), &ebpf.LoadPinOptions{ReadOnly: i > 0})
+	for _, name := range connectionMaps(mapsDir) {
+		m, err := ebpf.LoadPinnedMap(filepath.Join(mapsDir, name), &ebpf.LoadPinOptions{ReadOnly: true})
 		if err != nil {
 			return nil, fmt.Errorf("map %s: %w", name, err)
 		}
 		defer m.Close()
 		pinned = append(pinned, m)
 	}
-	stub, err := listed.Stub(pinned[0])
+	stub, err := loadStub(mapsDir)
 	if err != nil {
-		return nil, fmt.Errorf("load the program that asks the policy: %w", err)
+		return nil, err
 	}
 	defer stub.Close()
 
-	c := &child{pin: pin, servers: settings.Servers, connections: len(pinned) - 1}
+	c := &child{pin: pin, servers: settings.Servers, connections: len(pinned)}
 	if c.lock.File, err = os.OpenFile(fmt.Sprint("/proc/self/fd/", s.lock.Fd()), os.O_RDWR, 0); err != nil {
 		return nil, err
 	}
-	fds := []int{int(c.lock.Fd()), stub.FD(), maps.Learned.FD(), maps.Names.FD()}
-	for _, m := range pinned[1:] {
+	fds := []int{int(c.lock.Fd()), stub.FD(), maps.Learned.FD(), maps.Names.FD(), s.lookups[0]}
+	for _, m := range pinned {
 		fds = append(fds, m.FD())
 	}
 	c.worker, err = confined.Start(WorkerName, []string{"GOMAXPROCS=1", "GOGC=300"}, append(fds, s.ports()...)...)
 	if err != nil {
 		return nil, errors.Join(err, c.lock.Close())
 	}
+	if len(settings.Proxy) > 0 {
+		text, _ := os.ReadFile(hostsFile) // a host needs none
+		settings.Hosts = string(text)
+	}
 	c.send(orders{settings, maps.Secret, c.connections, len(s.ports()) / 2})
 	return c, nil
+}
+
+// loadStub loads the program that asks the policy about a name. Close it.
+func loadStub(mapsDir string) (*ebpf.Program, error) {
+	programs, err := ebpf.LoadPinnedMap(filepath.Join(mapsDir, "host_programs"), nil)
+	if err != nil {
+		return nil, fmt.Errorf("map host_programs: %w", err)
+	}
+	defer programs.Close()
+	stub, err := listed.Stub(programs)
+	if err != nil {
+		return nil, fmt.Errorf("load the program that asks the policy: %w", err)
+	}
+	return stub, nil
 }
 
 // send hangs up if the worker does not take the message. Then it ends and is replaced.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"net/netip"
 	"os"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 
 	"mknet/internal/linux/fdpass"
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/names/targets"
 )
 
 // Requests on the control socket are one byte. Later builds must keep them.
@@ -23,6 +25,7 @@ const (
 	askOrigin   = 'o'
 	askNothing  = 'n'
 	askRelay    = 'r'
+	askLookups  = 'l'
 )
 
 const controlTime = 10 * time.Second
@@ -78,6 +81,20 @@ func Follow(control string) {
 // this call it does so within checkInterval.
 func AwaitRelay(control string) {
 	_ = query(control, askRelay, 2*checkInterval, new(any)) // the resolver only hangs up
+}
+
+// LookUpSite asks the running resolver about the target of a request to the company's proxy.
+func LookUpSite(control, host string) (targets.Site, error) {
+	files, err := receive(control, askLookups)
+	if err != nil || len(files) != 1 {
+		return targets.Site{}, errors.Join(errors.New("the DNS proxy does not answer"), err, fdpass.CloseAll(files))
+	}
+	socket, err := targets.Socket(files[0])
+	if err != nil {
+		return targets.Site{}, err
+	}
+	defer socket.Close()
+	return targets.NewCache(socket).LookUp(netip.Addr{}, host)
 }
 
 // borrow gets the sockets of a running resolver.
@@ -157,6 +174,8 @@ func (p *parent) serveControl(listener net.Listener) {
 			_ = json.NewEncoder(conn).Encode(p.Origin)
 		case askCounts:
 			_ = json.NewEncoder(conn).Encode(p.status.counts())
+		case askLookups:
+			_, _, _ = conn.(*net.UnixConn).WriteMsgUnix(request[:], unix.UnixRights(p.sockets.lookups[1]), nil) // the caller sees the error
 		case askSockets6:
 			if fds := p.ipv6.Load(); fds != nil {
 				_, _, _ = conn.(*net.UnixConn).WriteMsgUnix(request[:], unix.UnixRights(*fds...), nil) // else the caller binds later

@@ -21,17 +21,21 @@ import (
 )
 
 const (
-	proxyInterval = 30 * time.Second
-	proxyTimeout  = 3 * time.Second
+	// proxyInterval is short, because a wide rule opens a new address of the proxy until the programs know it.
+	proxyInterval = time.Second
+	// answerInterval spares the worker a restart at each lookup, if a server rotates its answers.
+	answerInterval = 10 * time.Second
+	proxyTimeout   = 3 * time.Second
 	// proxyMemory keeps the tunnels to an address that a DNS server names only now and then.
 	proxyMemory = time.Hour
+
+	hostsFile = "/etc/hosts"
 )
 
 // proxyLookup is the result of a lookup of the key proxy.
 type proxyLookup struct {
-	byName   map[string][]netip.Addr // a name that does not resolve has no address
-	all      []netip.AddrPort
-	allKnown bool
+	byName map[string][]netip.Addr // a name that does not resolve has no address
+	datapath.Proxies
 }
 
 // proxies resolves the company's proxies for all endpoints, so that the programs know each address that a client gets.
@@ -41,6 +45,12 @@ type proxies struct {
 	results chan proxyLookup // nil: no lookup runs
 	due     time.Time
 	last    proxyLookup
+	began   time.Time // of the first lookup
+
+	// What the worker has:
+	answers   map[string][]netip.Addr
+	changed   time.Time
+	hostsTime time.Time // of /etc/hosts
 }
 
 // checkProxies publishes the latest addresses, and starts the next lookup when it is due. It waits only for the first.
@@ -56,18 +66,22 @@ func (p *parent) checkProxies() error {
 		p.helpers.Go(func() { results <- s.lookUp(p.Proxy, servers) })
 	}
 	if len(s.results) > 0 || s.last.byName == nil {
-		found := <-s.results
-		if !maps.EqualFunc(found.byName, s.last.byName, slices.Equal) {
+		wasKnown := s.last.AllKnown
+		s.last = <-s.results
+		s.results = nil
+		s.due = time.Now().Add(proxyInterval)
+		isDue := !wasKnown || time.Since(s.changed) > answerInterval
+		if isDue && !maps.EqualFunc(s.last.byName, s.answers, slices.Equal) {
+			s.answers = s.last.byName
+			s.changed = time.Now()
 			p.dismiss() // the next worker answers with them
 		}
-		s.last = found
-		s.results = nil
-		s.due = time.Now().Add(proxyTimeout)
-		if found.allKnown {
-			s.due = time.Now().Add(proxyInterval)
-		}
 	}
-	if err := datapath.SetProxies(p.Pins, s.last.all, s.last.allKnown); !errors.Is(err, os.ErrNotExist) {
+	if hosts, err := os.Stat(hostsFile); err == nil && !hosts.ModTime().Equal(s.hostsTime) {
+		s.hostsTime = hosts.ModTime()
+		p.dismiss()
+	}
+	if err := datapath.SetProxies(p.Pins, s.last.Proxies); !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
 	return nil
@@ -78,13 +92,16 @@ func (s *proxies) lookUp(entries []string, servers []netip.AddrPort) proxyLookup
 	if s.seen == nil {
 		s.current = map[string][]netip.AddrPort{}
 		s.seen = map[netip.AddrPort]time.Time{}
+		s.began = time.Now()
 	}
-	found := proxyLookup{byName: map[string][]netip.Addr{}, allKnown: true}
+	found := proxyLookup{byName: map[string][]netip.Addr{}}
 	for _, entry := range entries {
 		if now, err := LookUpProxy(entry, servers); err == nil {
 			s.current[entry] = now
 		}
-		found.allKnown = found.allKnown && len(s.current[entry]) > 0
+		if len(s.current[entry]) > 0 {
+			found.Known = append(found.Known, entry)
+		}
 		host, _, _ := net.SplitHostPort(entry) // the configuration has checked it
 		found.byName[host] = nil
 		for _, a := range s.current[entry] {
@@ -96,7 +113,9 @@ func (s *proxies) lookUp(entries []string, servers []netip.AddrPort) proxyLookup
 		}
 	}
 	maps.DeleteFunc(s.seen, func(_ netip.AddrPort, at time.Time) bool { return time.Since(at) > proxyMemory })
-	found.all = slices.Collect(maps.Keys(s.seen))
+	found.Addresses = slices.Collect(maps.Keys(s.seen))
+	found.AllKnown = len(found.Known) == len(entries)
+	found.Complete = time.Since(s.began) > proxyMemory
 	return found
 }
 

@@ -25,6 +25,8 @@ type sockets struct {
 	// ipv6 has the UDP and the TCP socket of IPv6, or none. They are handed over by themselves,
 	// because the first message of a handover has exactly the four others.
 	ipv6 []int
+	// lookups is a socket pair. A worker reads the first, and the HTTP relay and trace write to the second.
+	lookups []int
 }
 
 // socketsOf takes ownership of the files.
@@ -38,7 +40,18 @@ func socketsOf(files, ipv6 []*os.File) (*sockets, error) {
 		fd, failed := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 		fds, err = append(fds, fd), errors.Join(err, failed, f.Close())
 	}
-	return &sockets{fds[0], fds[1], files[2], files[3], fds[2:]}, err
+	return &sockets{udp: fds[0], tcp: fds[1], control: files[2], lock: files[3], ipv6: fds[2:]}, err
+}
+
+// openLookups keeps the pair over an exec, because the relay from before it still serves its connections.
+func (s *sockets) openLookups() error {
+	s.lookups = inheritedNumbers(lookupsEnv)
+	if s.lookups != nil {
+		return nil
+	}
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	s.lookups = pair[:]
+	return os.NewSyscallError("socketpair", err)
 }
 
 func (s *sockets) descriptors() []int {
@@ -152,12 +165,12 @@ func bindControl(path string) (int, error) {
 }
 
 // These variables have the numbers of the descriptors that a resolver keeps over its exec.
-const socketsEnv, socketsEnv6 = "MKNET_NAMES_SOCKETS", "MKNET_NAMES_SOCKETS6"
+const socketsEnv, socketsEnv6, lookupsEnv = "MKNET_NAMES_SOCKETS", "MKNET_NAMES_SOCKETS6", "MKNET_NAMES_LOOKUPS"
 
 // exec replaces this process by the program, which inherits the sockets.
 func (s *sockets) exec(program string) error {
 	environment := os.Environ()
-	for name, fds := range map[string][]int{socketsEnv: s.descriptors(), socketsEnv6: s.ipv6} {
+	for name, fds := range map[string][]int{socketsEnv: s.descriptors(), socketsEnv6: s.ipv6, lookupsEnv: s.lookups} {
 		var numbers []string
 		for _, own := range fds {
 			fd, err := unix.Dup(own) // without close-on-exec
@@ -174,12 +187,19 @@ func (s *sockets) exec(program string) error {
 
 // inherited returns the files that exec has left in a variable.
 func inherited(name string) (files []*os.File) {
+	for _, fd := range inheritedNumbers(name) {
+		files = append(files, os.NewFile(uintptr(fd), "socket"))
+	}
+	return files
+}
+
+func inheritedNumbers(name string) (fds []int) {
 	for number := range strings.FieldsSeq(os.Getenv(name)) {
 		if fd, err := strconv.Atoi(number); err == nil {
 			unix.CloseOnExec(fd)
-			files = append(files, os.NewFile(uintptr(fd), "socket"))
+			fds = append(fds, fd)
 		}
 	}
 	_ = os.Unsetenv(name) // never fails on Linux
-	return files
+	return fds
 }

@@ -17,6 +17,8 @@ import (
 	"mknet/mknetd/internal/kernel/datapath/learned"
 	"mknet/mknetd/internal/kernel/datapath/listed"
 	"mknet/mknetd/internal/names/forwarder"
+	"mknet/mknetd/internal/names/targets"
+	"mknet/mknetd/internal/policy/allowlist"
 )
 
 // WorkerName is the argv[0] with which cli.Main calls Work.
@@ -28,6 +30,7 @@ const (
 	fdStub
 	fdLearned
 	fdNames
+	fdLookups
 	fdConnections // several maps; then a UDP and a TCP socket for each family
 )
 
@@ -56,16 +59,17 @@ func Work() error {
 		return err
 	}
 	listeners, err := inheritListeners(o)
+	lookups, failed := targets.Socket(os.NewFile(fdLookups, "lookups"))
 	var ports []uint16
 	for _, s := range o.Servers { // a changed resolv.conf brings no new port
 		ports = append(ports, s.Port())
 	}
-	if err := errors.Join(err, confined.Enter(ports...)); err != nil {
+	if err := errors.Join(err, failed, confined.Enter(ports...)); err != nil {
 		return err
 	}
 	var queries tally
 	f := &forwarder.Forwarder{Admit: g.admit, Rate: o.Rate, Count: queries.count}
-	f.SetServers(o.Servers)
+	g.setServers(f, o.Servers)
 
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -73,7 +77,7 @@ func Work() error {
 	go func() { // ends with the process
 		for r := (request{}); fromParent.Decode(&r) == nil; r = (request{}) {
 			if r.Servers != nil {
-				f.SetServers(r.Servers)
+				g.setServers(f, r.Servers)
 			} else {
 				wanted <- r.Report
 			}
@@ -87,9 +91,20 @@ func Work() error {
 		all.Go(func() error { return f.ServeUDP(ctx, l.udp.(*net.UDPConn)) })
 		all.Go(func() error { f.ServeTCP(ctx, l.tcp); return nil })
 	}
+	if len(o.Proxy) > 0 {
+		s := sites{&g.Settings, f, g.privacy, allowlist.NewHosts(o.Hosts)}
+		all.Go(func() error { s.serve(ctx, lookups); return nil })
+	}
 	all.Go(func() error { g.collect(ctx); return nil })
 	all.Go(func() error { sendReports(ctx, wanted, f, g, &queries); return nil })
 	return all.Wait()
+}
+
+func (g *gate) setServers(f *forwarder.Forwarder, servers []netip.AddrPort) {
+	f.SetServers(servers)
+	if len(g.Proxy) > 0 {
+		f.Probe()
+	}
 }
 
 // listener has the sockets of one family.
@@ -114,7 +129,8 @@ func sendReports(ctx context.Context, wanted <-chan uint64, f *forwarder.Forward
 	toParent, found := json.NewEncoder(os.Stdin), &g.problems
 	for number := uint64(0); ; {
 		found.note(aboutRestore, g.writer.Restore())
-		if servers := f.Silent(); servers != nil {
+		// Behind a proxy, a host can do without DNS.
+		if servers := f.Silent(); servers != nil && (len(g.Proxy) == 0 || f.WasUp()) {
 			found.add(aboutServers, Problem{Kind: Silent, Text: fmt.Sprint("no DNS server replies: ", servers)})
 		} else {
 			found.solve(aboutServers, netip.Addr{})
@@ -141,7 +157,7 @@ func openGate(o orders) (*gate, error) {
 		return m
 	}
 	private, failed := newPrivacy(o.Settings)
-	g := &gate{Settings: o.Settings, stub: stub}
+	g := &gate{Settings: o.Settings, stub: stub, privacy: private}
 	g.writer = &learned.Writer{
 		Maps: &learned.Maps{Learned: inherit(fdLearned), Names: inherit(fdNames), Secret: o.Secret},
 		Lock: learned.Lock{File: os.NewFile(fdLock, "lock")},

@@ -24,6 +24,9 @@ func NewHosts(text string) *Hosts {
 	return &Hosts{sync.OnceValue(func() hostsIndex { return indexOf(readHosts(text)) })}
 }
 
+// Address returns the first address of a name, if the file has one.
+func (h *Hosts) Address(name string) netip.Addr { return h.index().addresses[name] }
+
 func indexOf(addresses map[string]netip.Addr) hostsIndex {
 	index := hostsIndex{addresses, map[string][]string{}, map[string]string{}}
 	for name, a := range addresses {

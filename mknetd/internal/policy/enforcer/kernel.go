@@ -51,6 +51,7 @@ const (
 	pointTLS        = uint32(bpf.ProgramPointFlagPOINT_TLS)
 	pointHTTP       = uint32(bpf.ProgramPointFlagPOINT_HTTP)
 	pointProxy      = uint32(bpf.ProgramPointFlagPOINT_PROXY)
+	pointNoDNS      = uint32(bpf.ProgramPointFlagPOINT_NO_DNS)
 	pointNames      = uint32(bpf.ProgramPointFlagPOINT_ACL_NAMES) // shifted by the tier
 	pointAnyNames   = (1<<policy.Tiers - 1) * pointNames
 )

@@ -1,6 +1,7 @@
 package enforcer
 
 import (
+	"net/netip"
 	"slices"
 
 	"mknet/spec/policy"
@@ -31,8 +32,19 @@ func (e *Enforcer) proxyFlagsLocked(p point, ep *endpoint) (uint32, error) {
 	if groups := p.tables[0][policy.TierGroups]; e.proxyHasName && groups != nil && !mayAllowDNS(groups.rules) {
 		flags |= groupNames
 	}
+	servers := append(slices.Clip(ep.Servers), e.dnsPod, netip.IPv4Unspecified()) // the last stands for any address
+	if slices.ContainsFunc(ep.rules(), func(tier policy.Rules) bool { return closesDNS(tier, servers) }) {
+		flags |= pointNoDNS
+	}
 	_, err := e.hashLocked(true)
 	return flags, err
+}
+
+// closesDNS reports whether a tier without names keeps its endpoint from all these servers. The relay must then look
+// nothing up for it, because a query can carry data.
+func closesDNS(tier policy.Rules, servers []netip.Addr) bool {
+	reaches := func(server netip.Addr) bool { return !(Flow{policy.Egress, server, policy.UDP, 53}).isDeniedBy(tier) }
+	return tier.Tier <= policy.TierGroups && !tier.NeedsResolver() && !slices.ContainsFunc(servers, reaches)
 }
 
 func mayAllowDNS(rules policy.Rules) bool {

@@ -85,6 +85,7 @@ const (
 	HelloVarPolicyIdentityEntry   = "policy_identity_entry"
 	HelloVarPolicyOverflowEntry   = "policy_overflow_entry"
 	HelloVarPolicySharesEntry     = "policy_shares_entry"
+	HelloVarProxyMarkers          = "proxy_markers"
 	HelloVarTcpIdle               = "tcp_idle"
 )
 
@@ -211,6 +212,7 @@ type HelloVariableSpecs struct {
 	PolicyIdentityEntry  *ebpf.VariableSpec `ebpf:"policy_identity_entry"`
 	PolicyOverflowEntry  *ebpf.VariableSpec `ebpf:"policy_overflow_entry"`
 	PolicySharesEntry    *ebpf.VariableSpec `ebpf:"policy_shares_entry"`
+	ProxyMarkers         *ebpf.VariableSpec `ebpf:"proxy_markers"`
 	TcpIdle              *ebpf.VariableSpec `ebpf:"tcp_idle"`
 }
 
@@ -350,6 +352,7 @@ type HelloVariables struct {
 	PolicyIdentityEntry  *ebpf.Variable `ebpf:"policy_identity_entry"`
 	PolicyOverflowEntry  *ebpf.Variable `ebpf:"policy_overflow_entry"`
 	PolicySharesEntry    *ebpf.Variable `ebpf:"policy_shares_entry"`
+	ProxyMarkers         *ebpf.Variable `ebpf:"proxy_markers"`
 	TcpIdle              *ebpf.Variable `ebpf:"tcp_idle"`
 }
 

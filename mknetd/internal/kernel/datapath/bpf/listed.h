@@ -32,6 +32,7 @@ enum listed_flag {
 	LISTED_POD_LIST = 1 << 10,
 	LISTED_NO_DNS_POD = 1 << 11, /* with LISTED_POD_LIST: other policies deny the cluster's DNS */
 	LISTED_RECORDED = 1 << 12,   /* this run was the one for the record */
+	LISTED_NO_DNS = 1 << 13,     /* see POINT_NO_DNS */
 	LISTED_DUAL_STACK = 1 << 15,
 };
 
@@ -251,7 +252,7 @@ static __inline_always int listed_for(struct __sk_buff *skb, __be32 self)
 			for (int i = 0; i < NAME_HASHES; i++)
 				result |= listed_pattern(skb, once(p->table[0][tier]), tier, i);
 	result = listed_last_word(skb, once(p->table[0][TIER_ACL]), once(p->table[0][TIER_GROUPS]), once(p->flags), result);
-	result |= listed_pod_list(self, once(p->flags));
+	result |= listed_pod_list(self, once(p->flags)) | (once(p->flags) & POINT_NO_DNS ? LISTED_NO_DNS : 0);
 	return result > 0 && once(p->address) == self && once(p->front) == back ? result : 0;
 }
 

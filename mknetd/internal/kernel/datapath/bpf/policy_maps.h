@@ -60,6 +60,7 @@ enum point_flag {
 	POINT_DENIALS = 1 << 13, /* the egress rules of the groups begin with the denials of a list */
 	POINT_HTTP = 1 << 14,    /* a rule has the protocol http */
 	POINT_PROXY = 1 << 15,   /* the relay gets its connections to the company's proxy */
+	POINT_NO_DNS = 1 << 16,  /* with POINT_PROXY: a tier without names closes its DNS servers */
 	POINT_NAMES = POINT_ACL_NAMES | POINT_GROUP_NAMES,
 	POINT_CLUSTER_NAMES = POINT_ADMIN_NAMES | POINT_NETWORK_NAMES | POINT_BASELINE_NAMES,
 };
@@ -346,6 +347,7 @@ enum reason {
 	RELATED = 212,
 	CT_LIMIT = 213,
 	NO_RELAY = 214, /* only traced */
+	NO_PROXIES = 215, /* only traced */
 	SCAN_DROP = 299, /* only counted and recorded: see scans.h */
 	/* Each tier has two reasons: one for PASS and ALLOW, one for DENY. */
 	ACL_PASS = 300,

@@ -296,6 +296,7 @@ const (
 	ProgramListedFlagLISTED_POD_LIST   ProgramListedFlag = 1024
 	ProgramListedFlagLISTED_NO_DNS_POD ProgramListedFlag = 2048
 	ProgramListedFlagLISTED_RECORDED   ProgramListedFlag = 4096
+	ProgramListedFlagLISTED_NO_DNS     ProgramListedFlag = 8192
 	ProgramListedFlagLISTED_DUAL_STACK ProgramListedFlag = 32768
 )
 
@@ -448,6 +449,7 @@ const (
 	ProgramPointFlagPOINT_DENIALS        ProgramPointFlag = 8192
 	ProgramPointFlagPOINT_HTTP           ProgramPointFlag = 16384
 	ProgramPointFlagPOINT_PROXY          ProgramPointFlag = 32768
+	ProgramPointFlagPOINT_NO_DNS         ProgramPointFlag = 65536
 	ProgramPointFlagPOINT_NAMES          ProgramPointFlag = 768
 	ProgramPointFlagPOINT_CLUSTER_NAMES  ProgramPointFlag = 7168
 )
@@ -515,6 +517,7 @@ const (
 	ProgramReasonRELATED         ProgramReason = 212
 	ProgramReasonCT_LIMIT        ProgramReason = 213
 	ProgramReasonNO_RELAY        ProgramReason = 214
+	ProgramReasonNO_PROXIES      ProgramReason = 215
 	ProgramReasonSCAN_DROP       ProgramReason = 299
 	ProgramReasonACL_PASS        ProgramReason = 300
 	ProgramReasonACL_DROP        ProgramReason = 301

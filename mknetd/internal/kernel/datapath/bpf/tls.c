@@ -173,6 +173,15 @@ __noinline int client_sends(struct __sk_buff *skb, __be32 self, __u32 dir, __u32
 	}
 	struct ct *c = ct_find(&x->k, ktime_get_coarse_ns());
 	__u8 state = c ? c->hello : UNCHECKED;
+	int proxy = has_proxy && leaves && !(x->s.flags & TCP_RST) ? proxy_of_flow() : NO_PROXY;
+	if (unlikely(proxy == UNKNOWN_PROXY)) {
+		if (tracing())
+			trace(NO_PROXIES, self, EGRESS);
+		return DROPS;
+	}
+	/* The connection has begun before the proxy had this address. */
+	if (unlikely(proxy == KNOWN_PROXY) && c && !(x->s.flags & TCP_SYN))
+		return UNPROVEN;
 	if (unlikely(x->s.flags & TCP_RST)) {
 		/* The server may accept a RST that conntrack does not, and then another connection. */
 		if (c && state != AWAITED && is_checked(state))

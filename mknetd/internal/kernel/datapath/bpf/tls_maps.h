@@ -77,6 +77,7 @@ struct check {
 	int verdict;  /* of the rules about the server name */
 	int relayed;  /* the verdict of http.h on the packet */
 	__u32 probing;
+	__u32 unpaired; /* see TARGET_PAIRED in proxy.h */
 	__u64 endpoint;
 	struct search search;
 	struct walk w;

@@ -17,8 +17,11 @@ const (
 	HelloUnproven // a reset of a segment that belongs to no checked connection
 )
 
-// HelloNoSlot is the fault with which the HTTP relay records a SYN that it has no slot for. No Record has it.
-const HelloNoSlot Hello = 0xff
+// Faults with which the HTTP relay makes other records. No Record has them.
+const (
+	HelloFailed Hello = 0xfe // the company's proxy is not reachable, or the lookup of a target has failed
+	HelloNoSlot Hello = 0xff // it has no slot for a SYN
+)
 
 // Note says why a hello is denied. For HelloUnpaired it assumes that a rule lists the name.
 func (h Hello) Note() string {

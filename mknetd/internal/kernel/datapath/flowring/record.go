@@ -32,6 +32,9 @@ const (
 	Hidden // the name is listed, but another policy keeps the pod from the cluster's DNS
 )
 
+// Failed is the Note for HelloFailed.
+const Failed Note = 7
+
 // NoRule is the Rule of a tier's default.
 const NoRule = uint16(bpf.ProgramRulesNO_RULE)
 
@@ -93,6 +96,12 @@ func (r *Record) decode(b []byte, boot time.Time) {
 		r.Reason = policy.FlowLimit
 		r.Hello = 0
 		r.HTTP = false
+	}
+	if r.Hello == HelloFailed { // no rule has denied it
+		r.Flags &^= Denied
+		r.Reason = policy.ToRelay
+		r.Hello = 0
+		r.Note = Failed
 	}
 	if r.Reason == policy.Audited && r.Note == NoNote {
 		r.Note = Audited

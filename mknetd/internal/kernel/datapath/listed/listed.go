@@ -40,6 +40,7 @@ type Reply struct {
 	PodList  bool // a tenant's allow list stands in the place of groups
 	NoDNSPod bool // PodList, and other policies deny the cluster's DNS pods
 
+	NoDNS    bool // the endpoint uses the company's proxy, and a tier without names closes its DNS servers
 	Recorded bool // see Admit
 
 	// The resolver's own answers. If one is valid, the name opens no other address.
@@ -74,6 +75,7 @@ const (
 	audited   = uint32(bpf.ProgramListedFlagLISTED_AUDITED)
 	podList   = uint32(bpf.ProgramListedFlagLISTED_POD_LIST)
 	noDNSPod  = uint32(bpf.ProgramListedFlagLISTED_NO_DNS_POD)
+	noDNS     = uint32(bpf.ProgramListedFlagLISTED_NO_DNS)
 	recorded  = uint32(bpf.ProgramListedFlagLISTED_RECORDED)
 )
 
@@ -184,6 +186,7 @@ func replyOf(result uint32, skb []uint32) Reply {
 	r := Reply{
 		ID: uint64(skb[idHigh])<<32 | uint64(skb[idLow]), Tier: policy.TierGroups, Rule: -1, Legend: skb[legend], Sum: skb[sum],
 		Recorded:  result&recorded != 0,
+		NoDNS:     result&noDNS != 0,
 		DualStack: result&dualStack != 0,
 		Filtered:  result&filtered != 0, InGroups: result&inGroups != 0, InCluster: result&inCluster != 0, Private: result&private != 0,
 		TLS: result&checked != 0, PodList: result&podList != 0, NoDNSPod: result&noDNSPod != 0,
