@@ -141,8 +141,8 @@ func (j *runJob) runSandboxed(ctx context.Context, c *client.Client) (int, error
 	outcome.Hidden = hiddenOf(&j.command)
 	outcome.HostProxies = j.proxies
 	outcome.Proxies = advice.Proxies(j.command.Env, j.proxies)
-	for _, proxy := range outcome.Proxies {
-		j.Warn(proxy.Warning())
+	if err := j.checkProxies(ctx, outcome.Proxies); err != nil {
+		return 0, err
 	}
 	if err := box.Prepare(j.command); err != nil {
 		return 0, err

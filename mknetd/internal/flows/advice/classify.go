@@ -43,7 +43,7 @@ func classify(w Workload) classified {
 	}
 	for _, f := range flows {
 		switch audited := !w.Learns && f.Note == api.FlowAudited; {
-		case c.isSearch(f):
+		case c.isSearch(f), f.Note == api.FlowFailed:
 		case f.Verdict == api.FlowAllowed && c.isGateway(f.Peer): // the relay counts these
 		case f.Note == api.FlowNotFound: // no row of its own, but both tables need it to fold search domains
 			c.Allowed = append(c.Allowed, f)

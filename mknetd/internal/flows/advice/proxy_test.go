@@ -2,26 +2,31 @@ package advice
 
 import (
 	"net/netip"
+	"strings"
 	"testing"
 
+	"mknet/mknetd/internal/flows/summary"
 	"mknet/spec/api"
 )
 
-func TestFlowWithoutANameMayGoToTheProxy(t *testing.T) {
-	p := Proxies([]string{"https_proxy=http://proxy.test:3128"}, []string{"proxy.test:3129"})[0]
-	peer := netip.MustParseAddr("192.0.2.1")
-	for _, c := range []struct {
-		name string
-		flow api.Flow
-		want bool
-	}{
-		{"its port", api.Flow{Peer: peer, Protocol: "tcp", Port: 3128}, true},
-		{"another port", api.Flow{Peer: peer, Protocol: "tcp", Port: 22}, false},
-		{"another site", api.Flow{Peer: peer, Protocol: "tcp", Port: 3128, Name: "a.test"}, false},
-	} {
-		if got := p.Gets(c.flow); got != c.want {
-			t.Errorf("%s: got %t, want %t", c.name, got, c.want)
+func TestOneNoteForPortsWithoutACheck(t *testing.T) {
+	denied := func(name string, port uint16) api.Flow {
+		return api.Flow{
+			Verdict: api.FlowDenied, Direction: "egress", Protocol: "tcp", Name: name, Port: port,
+			Peer: netip.MustParseAddr("192.0.2.1"),
 		}
+	}
+	a := New(Workload{})
+	for _, port := range []uint16{80, 443} {
+		a.Cure(summary.Line{Flow: denied("a.test", port)})
+	}
+	if hints := a.Hints(); len(hints) > 0 {
+		t.Errorf("ports with a check get the hints %q", hints)
+	}
+	a.Cure(summary.Line{Flow: denied("gate.test", 3128)})
+	a.Cure(summary.Line{Flow: denied("", 8080)})
+	if hints := a.Hints(); len(hints) != 1 || !strings.Contains(hints[0], "192.0.2.1:8080, gate.test:3128. If such") {
+		t.Errorf("the hints are %q, want one for both entries", hints)
 	}
 }
 

@@ -49,7 +49,7 @@ func From(flows []api.Flow, o Options) Result {
 	r.rules.private = o.Private
 	warnings := r.rules.doubts()
 	if o.WithDenied {
-		warnings = append(warnings, r.adviser.Hints()...)
+		warnings = append(warnings, r.adviser.Causes()...)
 	}
 	text := r.rules.YAML() + comments("warning", warnings) + comments("left out", slices.Sorted(maps.Keys(r.leftOut)))
 	if r.lost > 0 {
@@ -93,7 +93,7 @@ func (r *reader) add(flows []api.Flow) {
 		case f.Note == api.FlowNotFound:
 			r.asked[f.Name] = max(r.asked[f.Name]-1, 0)
 		case f.Peer.IsValid() && f.Peer == r.Gateway:
-		case f.Note == api.FlowAlias: // it needs no rule
+		case f.Note == api.FlowAlias, f.Note == api.FlowFailed: // it needs no rule
 		case f.Protocol == api.FlowDNS && f.Verdict == api.FlowAllowed:
 			r.asked[f.Name]++
 			others = append(others, f) // search domains may belong to it

@@ -46,7 +46,8 @@ func (j Job) NeededPorts(further ...uint16) []uint16 {
 // have meant a server of its own.
 func (j Job) localhostHints() []string {
 	const hint = "a connection was refused, and the command has a localhost of its own. " +
-		"If it needs a server of this host, add "
+		"mknet checks no site's name there, so a proxy would open every site. " +
+		"If the command needs another server of this host, add "
 	if entries := j.missedPorts(); len(entries) > 0 {
 		return []string{hint + flag(entries[:min(len(entries), maxCures)])}
 	}
