@@ -166,9 +166,7 @@ func TestJobBehindAProxy(t *testing.T) {
 	netlab.Contains(t, job(proxyName+":3128", "bad.test"), "exit status 123", "--allow bad.test:80")
 	netlab.Contains(t, job("other.test:8080", "ok.test"), `proxy: ["far.proxy.test:3128","other.test:8080"]`)
 	out := job(proxyName+":3129", "ok.test")
-	if strings.Contains(out, "--allow 203.") || !strings.Contains(out, "Do not allow") {
-		t.Errorf("the key has another port, and run must not advise the proxy's address: %s", out)
-	}
+	netlab.Contains(t, out, "which mknetd does not know", "If such a server is a proxy, its entry opens every site")
 	const loopback = "localhost,127.0.0.1,::1"
 	for _, site := range []string{"localhost:8080", "127.0.0.1:8080", "[::1]:8080"} {
 		out = job(proxyName+":3128", site)
@@ -282,7 +280,8 @@ func TestTargetsBehindAProxy(t *testing.T) {
 		client{in: bufio.NewReader(conn)}.greeted(t)
 	})
 	t.Run("trace", func(t *testing.T) {
-		l.WantTrace(t, "box", "ok.test:443", "yes: ", "to a client that uses the proxy")
+		headline, _, _ := strings.Cut(l.Command("trace", "box", "ok.test:443"), "\n")
+		netlab.Contains(t, headline, "yes: ", "Only a client of the proxy 203.0.113.2:3128", "the direct way fails")
 		l.WantTrace(t, "box", "no.ok.test:443", "no: ", "denied by", "no.ok.test:443 is refused")
 		l.bootBehind(t, "veth", "short-list", "ok.test")
 		l.WantTrace(t, "short-list", "bad.test:443", "no: ", "asks the proxy for bad.test:443 is refused")
@@ -290,7 +289,7 @@ func TestTargetsBehindAProxy(t *testing.T) {
 		l.WantTrace(t, "closed", "bad.test:443", "no: ")
 		l.ApplyPolicy(t, node.ClosePort82)
 		l.BootWorkload(t, "veth", "open", nil)
-		l.WantTrace(t, "open", "ok.test:82", "uses the proxy. The direct way fails", "acl drop by NetworkACL/")
+		l.WantTrace(t, "open", "ok.test:82", "no: ", "acl drop by NetworkACL/", "ok.test:82 is refused")
 	})
 	t.Run("flows", func(t *testing.T) {
 		netlab.Contains(t, l.Command("flows", "box", "--name", "no.ok.test"), "(through the proxy)")
