@@ -34,21 +34,23 @@ const (
 
 // proxyLookup is the result of a lookup of the key proxy.
 type proxyLookup struct {
-	byName map[string][]netip.Addr // a name that does not resolve has no address
+	byName    map[string][]netip.Addr // a name that does not resolve has no address
+	canonical map[string]string       // by name
 	datapath.Proxies
 }
 
 // proxies resolves the company's proxies for all endpoints, so that the programs know each address that a client gets.
 type proxies struct {
-	current map[string][]netip.AddrPort // by entry
-	seen    map[netip.AddrPort]time.Time
-	results chan proxyLookup // nil: no lookup runs
-	due     time.Time
-	last    proxyLookup
-	began   time.Time // of the first lookup
+	current   map[string][]netip.AddrPort // by entry
+	canonical map[string]string           // by name; "" is unknown
+	seen      map[netip.AddrPort]time.Time
+	results   chan proxyLookup // nil: no lookup runs
+	due       time.Time
+	last      proxyLookup
+	began     time.Time // of the first lookup
 
 	// What the worker has:
-	answers   map[string][]netip.Addr
+	answers   proxyLookup
 	changed   time.Time
 	hostsTime time.Time // of /etc/hosts
 }
@@ -71,8 +73,8 @@ func (p *parent) checkProxies() error {
 		s.results = nil
 		s.due = time.Now().Add(proxyInterval)
 		isDue := !wasKnown || time.Since(s.changed) > answerInterval
-		if isDue && !maps.EqualFunc(s.last.byName, s.answers, slices.Equal) {
-			s.answers = s.last.byName
+		if isDue && !maps.EqualFunc(s.last.byName, s.answers.byName, slices.Equal) {
+			s.answers = s.last
 			s.changed = time.Now()
 			p.dismiss() // the next worker answers with them
 		}
@@ -92,17 +94,22 @@ func (s *proxies) lookUp(entries []string, servers []netip.AddrPort) proxyLookup
 	if s.seen == nil {
 		s.current = map[string][]netip.AddrPort{}
 		s.seen = map[netip.AddrPort]time.Time{}
+		s.canonical = map[string]string{}
 		s.began = time.Now()
 	}
 	found := proxyLookup{byName: map[string][]netip.Addr{}}
 	for _, entry := range entries {
+		host, _, _ := net.SplitHostPort(entry) // the configuration has checked it
 		if now, err := LookUpProxy(entry, servers); err == nil {
+			isName := net.ParseIP(host) == nil
+			if isName && (s.canonical[host] == "" || !slices.Equal(now, s.current[entry])) {
+				s.canonical[host] = canonicalName(host, servers)
+			}
 			s.current[entry] = now
 		}
 		if len(s.current[entry]) > 0 {
 			found.Known = append(found.Known, entry)
 		}
-		host, _, _ := net.SplitHostPort(entry) // the configuration has checked it
 		found.byName[host] = nil
 		for _, a := range s.current[entry] {
 			found.byName[host] = append(found.byName[host], a.Addr())
@@ -111,7 +118,11 @@ func (s *proxies) lookUp(entries []string, servers []netip.AddrPort) proxyLookup
 				s.seen[netip.AddrPortFrom(datapath.OnThisHost, a.Port())] = time.Now()
 			}
 		}
+		if canonical := s.canonical[host]; canonical != "" { // a cache asks for that name alone
+			found.byName[canonical] = found.byName[host]
+		}
 	}
+	found.canonical = maps.Clone(s.canonical)
 	maps.DeleteFunc(s.seen, func(_ netip.AddrPort, at time.Time) bool { return time.Since(at) > proxyMemory })
 	found.Addresses = slices.Collect(maps.Keys(s.seen))
 	found.AllKnown = len(found.Known) == len(entries)
@@ -124,16 +135,9 @@ func (s *proxies) lookUp(entries []string, servers []netip.AddrPort) proxyLookup
 func LookUpProxy(entry string, servers []netip.AddrPort) (all []netip.AddrPort, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), proxyTimeout)
 	defer cancel()
-	var tries atomic.Int64
-	resolver := net.Resolver{Dial: func(ctx context.Context, network, server string) (net.Conn, error) {
-		if len(servers) > 0 {
-			server = servers[int(tries.Add(1)-1)%len(servers)].String()
-		}
-		return new(net.Dialer).DialContext(ctx, network, server)
-	}}
 	host, digits, _ := net.SplitHostPort(entry)
 	port, _ := strconv.ParseUint(digits, 10, 16)
-	addresses, err := resolver.LookupNetIP(ctx, "ip", host)
+	addresses, err := resolverOf(servers).LookupNetIP(ctx, "ip", host)
 	for _, a := range addresses {
 		all = append(all, netip.AddrPortFrom(a.Unmap(), uint16(port)))
 	}
@@ -143,4 +147,14 @@ func LookUpProxy(entry string, servers []netip.AddrPort) (all []netip.AddrPort, 
 	}
 	slices.SortFunc(all, netip.AddrPort.Compare)
 	return all, err
+}
+
+func resolverOf(servers []netip.AddrPort) *net.Resolver {
+	var tries atomic.Int64
+	return &net.Resolver{Dial: func(ctx context.Context, network, server string) (net.Conn, error) {
+		if len(servers) > 0 {
+			server = servers[int(tries.Add(1)-1)%len(servers)].String()
+		}
+		return new(net.Dialer).DialContext(ctx, network, server)
+	}}
 }
