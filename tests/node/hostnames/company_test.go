@@ -2,6 +2,7 @@ package hostnames
 
 import (
 	"bufio"
+	"context"
 	"io"
 	"net"
 	"net/http"
@@ -103,13 +104,14 @@ func (c *company) addressesOf(host string) (all []string) {
 	return all
 }
 
-// acceptEach serves until the test ends. Each goroutine ends with its client.
+// acceptEach serves until the test ends, and then closes all connections.
 func acceptEach(t *testing.T, ns *netlab.Namespace, port int, serve func(net.Conn)) {
 	listener := sites.Listen(t, ns, port)
 	go func() {
 		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
 			go func() {
 				defer conn.Close()
+				context.AfterFunc(t.Context(), func() { conn.Close() })
 				serve(conn)
 			}()
 		}
@@ -135,7 +137,8 @@ func (c *company) serveProxy(t *testing.T, ns *netlab.Namespace) {
 	acceptEach(t, ns, proxyPort, func(client net.Conn) {
 		in := bufio.NewReader(client)
 		r, err := http.ReadRequest(in)
-		if err != nil {
+		if err != nil || r.Method == http.MethodOptions { // mknetd's check of health
+			_, _ = io.WriteString(client, welcome) // the client sees the error
 			return
 		}
 		all := c.addressesOf(strings.Replace(r.URL.Hostname(), outerName, publicTwin, 1))

@@ -100,15 +100,9 @@ func (b *box) wantFlow(t *testing.T, want string) {
 
 // echo serves a port of the sites, and greets first as SSH does.
 func (l *lab) echo(t *testing.T, port int) {
-	listener := sites.Listen(t, l.Internet, port)
-	go func() { // it ends with the listener, and each copy with its client
-		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
-			go func() {
-				defer conn.Close()
-				_, _ = io.Copy(conn, io.MultiReader(strings.NewReader("SSH-2.0\n"), conn))
-			}()
-		}
-	}()
+	acceptEach(t, l.Internet, port, func(conn net.Conn) {
+		_, _ = io.Copy(conn, io.MultiReader(strings.NewReader("SSH-2.0\n"), conn))
+	})
 }
 
 func (c client) greeted(t *testing.T) client {
