@@ -430,7 +430,8 @@ func TestModesBehindAProxy(t *testing.T) {
 	refused(b, "ok.test:443")
 	b.policy(t, "learn")
 	work(b)
-	b.policy(t, "enforce")
+	netlab.Contains(t, netlab.Shell(t, `"$@" 2>&1`, "sh", l.Daemon, "policy", "enforce", "learner", "--config", l.Config),
+		"checks no site's name for git.test:22")
 	list := netlab.Run(t, l.Daemon, "policy", "show", "learner", "--config", l.Config)
 	netlab.Contains(t, list, "ok.test", "git.test:22", "web.test:80")
 	if strings.Contains(list, "proxy") || strings.Contains(list, "203.0.113") {

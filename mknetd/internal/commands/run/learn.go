@@ -10,6 +10,7 @@ import (
 
 	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/commands/run/report"
+	"mknet/mknetd/internal/flows/advice"
 	"mknet/mknetd/internal/flows/suggest"
 	"mknet/spec/client"
 )
@@ -43,6 +44,9 @@ func (j *job) addLearned(outcome report.Job) error {
 	needs, warnings := suggest.Needs(outcome.Workload, j.allowed.fileSpec)
 	j.Warn(warnings...)
 	entries, err := list.Add(needs, outcome.NeededPorts())
+	if len(entries) > 0 {
+		j.Warn(advice.UncheckedNote(needs)...)
+	}
 	if same, known := j.open.leadsTo(list.Path, list.File); known && !same {
 		err = errors.New("was removed or replaced while the command ran")
 	}

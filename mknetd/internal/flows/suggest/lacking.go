@@ -113,6 +113,7 @@ func (l *Learner) Needs() (needs []allowlist.Need, warnings []string) {
 
 // LackingOf turns needs into entries for a list in this mode. Only learning withholds some, because audit adds none.
 func LackingOf(needs []allowlist.Need, warnings []string, mode string) Lacking {
+	warnings = slices.Concat(warnings, advice.UncheckedNote(needs))
 	found := Lacking{Warnings: slices.Compact(slices.Sorted(slices.Values(warnings)))}
 	for _, need := range WithoutIdleLookups(needs) {
 		if mode == api.ListLearn && need.Risk() != "" {

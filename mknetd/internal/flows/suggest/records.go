@@ -47,7 +47,7 @@ func From(flows []api.Flow, o Options) Result {
 	r := read(flows, o)
 	r.rules.withholds = o.Learns
 	r.rules.private = o.Private
-	warnings := r.rules.doubts()
+	warnings := append(r.rules.doubts(), advice.UncheckedNote(r.rules.egressNeeds())...)
 	if o.WithDenied {
 		warnings = append(warnings, r.adviser.Causes()...)
 	}

@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"mknet/internal/linux/ipnet"
-	"mknet/mknetd/internal/flows/advice"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/policy"
@@ -114,7 +113,7 @@ func (p *Policy) doubts() (lines []string) {
 	for _, name := range slices.Sorted(maps.Keys(sharers)) {
 		lines = append(lines, fmt.Sprintf("%s shared an address with %s; if the job connects to both, give it the same ports", name, sharers[name]))
 	}
-	return append(lines, advice.UncheckedNote(p.egressNeeds())...)
+	return lines
 }
 
 // isPlain returns true if a rule can have the name. The guest chooses the names, so one that
