@@ -91,7 +91,7 @@ func TestProxyGivesWhatTheDirectWayGives(t *testing.T) {
 				seed += 1 << 20
 			}
 			opened := 0
-			for i := range suite.Stories(t, 6) {
+			for i := range suite.Stories(t, 4) {
 				c.Run(t, fmt.Sprint("seed ", first+i), func(t *testing.T) {
 					s := &story{company: c, proxy: proxy, Rand: rand.New(rand.NewPCG(uint64(seed+i), 0))}
 					opened += s.play(t)

@@ -9,8 +9,9 @@ import (
 	"net/http"
 	"os"
 	"strings"
-	"syscall"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
@@ -72,7 +73,7 @@ func TestProxyIsClosedUntilItsChecksAreInForce(t *testing.T) {
 	})
 	isChecked(second)
 
-	_ = c.resolver.Stop()
+	netlab.Must(t, c.resolver.Stop())
 	isClosed(second)
 	c.resolver = c.StartNames(t)
 	isChecked(innerProxy) // it has not forgotten the earlier address
@@ -84,7 +85,7 @@ func TestProxyIsClosedUntilItsChecksAreInForce(t *testing.T) {
 	c.Stop(t)
 	c.Start(t)
 	isClosed(third)
-	netlab.Must(t, c.resolver.Process.Signal(syscall.SIGHUP))
+	netlab.Must(t, c.resolver.Process.Signal(unix.SIGHUP))
 	isChecked(third)
 }
 
@@ -111,8 +112,8 @@ func TestLookupsOfTheRelay(t *testing.T) {
 		ask("wiki").isRefused(t)
 		c.change(func() { c.zone["six.ok.test"] = []string{"203.0.113.15", "fd00:99::1"} })
 		ask("six.ok.test").isRefused(t)
-		netlab.Must(t, os.WriteFile("/etc/hosts", []byte("127.0.1.1 own.ok.test\n"), 0o644))
-		t.Cleanup(func() { netlab.Must(t, os.WriteFile("/etc/hosts", nil, 0o644)) })
+		netlab.Must(t, unix.Mount(netlab.WriteFile(t, "127.0.1.1 own.ok.test\n"), "/etc/hosts", "", unix.MS_BIND, ""))
+		t.Cleanup(func() { netlab.Must(t, unix.Unmount("/etc/hosts", unix.MNT_DETACH)) })
 		netlab.Eventually(t, node.Patience, func() error {
 			if r, err := http.ReadResponse(ask("own.ok.test").in, nil); err != nil || r.StatusCode != http.StatusForbidden {
 				return fmt.Errorf("a name of the host's loopback gets %v, %w", r, err)
@@ -150,7 +151,7 @@ func TestLookupsOfTheRelay(t *testing.T) {
 	t.Run("the relay from before a reload", func(t *testing.T) {
 		conn := sites.Dial(t, w, innerProxy, proxyPort)
 		starts := strings.Count(c.NamesLog(), "resolving")
-		netlab.Must(t, c.resolver.Process.Signal(syscall.SIGHUP))
+		netlab.Must(t, c.resolver.Process.Signal(unix.SIGHUP))
 		netlab.Eventually(t, node.Patience, func() error {
 			if strings.Count(c.NamesLog(), "resolving") == starts {
 				return errors.New("no reload yet")
