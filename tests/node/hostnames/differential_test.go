@@ -211,6 +211,8 @@ func (s *story) confine(t *testing.T) {
 	if documents != "" {
 		t.Log(documents)
 		s.ApplyPolicy(t, documents)
+		file := netlab.WriteFile(t, documents)
+		t.Cleanup(func() { netlab.Run(t, s.Daemon, "policy", "delete", "-f", file, "--config", s.Config) })
 	}
 	if kind == "list" {
 		list := strings.Join(s.some(1, 4, s.entry), " ")
