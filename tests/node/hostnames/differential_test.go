@@ -26,8 +26,8 @@ import (
 	"mknet/tests/lab/suite"
 )
 
-// proxyDifferences are the intended exceptions from the rule, in the words of docs/reference/lists.md. applies is nil if no
-// story has such a case.
+// proxyDifferences are the intended exceptions from the rule, in the words of docs/reference/lists.md.
+// applies is nil if no story has such a case.
 var proxyDifferences = []struct {
 	text    string
 	applies func(visit) bool
@@ -161,7 +161,8 @@ func (s *story) entry() string {
 }
 
 func (s *story) denial() string {
-	return s.pick("bad.test", "*.bad.test", "api.ok.test", "api.ok.test:22", "10.200.0.21", "203.0.113.10:443", "10.200.0.16/29")
+	return s.pick("bad.test", "*.bad.test", "api.ok.test", "api.ok.test:22",
+		"10.200.0.21", "203.0.113.10:443", "10.200.0.16/29")
 }
 
 func (s *story) groupRule() string {

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -104,7 +105,8 @@ func TestLookupsOfTheRelay(t *testing.T) {
 		withoutDNS := c.workload(t, "without-dns", "egress: [{to: [{cidr: 10.0.0.0/8}]}]")
 		askProxy(t, withoutDNS, innerProxy, "secret.test:22").isRefused(t)
 		ask("api.ok.test").isWelcome(t)
-		if c.wasAsked("no.ok.test") || c.wasAsked("unlisted.test") || c.wasAsked("secret.test") || !c.wasAsked("api.ok.test") {
+		denied := []string{"no.ok.test", "unlisted.test", "secret.test"}
+		if slices.ContainsFunc(denied, c.wasAsked) || !c.wasAsked("api.ok.test") {
 			t.Errorf("the DNS server has got queries for %q", c.queries)
 		}
 	})

@@ -11,7 +11,7 @@ import (
 	"mknet/tests/lab/sites"
 )
 
-// Kerberos asks for a ticket under the name that getaddrinfo or a reverse lookup gives, and apt looks for an SRV record.
+// Kerberos asks for a ticket under the name that getaddrinfo or a reverse lookup gives. apt looks for an SRV record.
 func TestLookupsOfAProxysClients(t *testing.T) {
 	const canonical = "gate.proxy.test"
 	const alias = "alias-of.alias-of." + canonical

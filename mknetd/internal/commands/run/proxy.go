@@ -31,21 +31,21 @@ func (j *job) checkProxies(ctx context.Context, unknown []advice.Proxy) error {
 }
 
 // opens reports whether the job could use a proxy without any check. In audit and learn mode that voids only denials.
-func (p jobPolicy) opens(ctx context.Context, proxy advice.Proxy) bool {
+func (s *jobPolicy) opens(ctx context.Context, proxy advice.Proxy) bool {
 	port := proxy.PortNumber()
-	denials := p.rights.Denials
+	denials := s.rights.Denials
 	if proxy.IsLocal() {
-		return slices.Contains(p.Entries.HostPorts, port) && !denials.HasHostPort(port)
+		return slices.Contains(s.Entries.HostPorts, port) && !denials.HasHostPort(port)
 	}
 	hasPort := func(r policy.GroupEgress) bool {
 		return policy.CoversPorts(r.Protocol, r.Ports, policy.TCP, []policy.PortRange{{From: port, To: port}})
 	}
-	allowsAll := p.rights.Mode != api.ListEnforce
-	if (allowsAll && len(denials) == 0) || (!allowsAll && !slices.ContainsFunc(p.rights.Spec.Egress, hasPort)) {
+	allowsAll := s.rights.Mode != api.ListEnforce
+	if (allowsAll && len(denials) == 0) || (!allowsAll && !slices.ContainsFunc(s.rights.Spec.Egress, hasPort)) {
 		return false
 	}
 	hosts, _ := os.ReadFile("/etc/hosts") // a host needs none
-	rules := lists.Compile(p.list, lists.Place{Hosts: allowlist.NewHosts(string(hosts))}).Spec.Egress
+	rules := lists.Compile(s.list, lists.Place{Hosts: allowlist.NewHosts(string(hosts))}).Spec.Egress
 	need := func(peer policy.Peer) allowlist.Need {
 		return allowlist.Need{Peer: peer, Protocol: policy.TCP, Port: port}
 	}

@@ -55,7 +55,8 @@ egress:
   protocol: udp
   ports: [{port: 53}] # only to look these names up
 # warning: neighbour.test shared an address with git.test; if the job connects to both, give it the same ports
-# warning: mknet checks no site's name for [2001:db8::]:22, git.test:22. If such a server is a proxy, its entry opens every site: set the key proxy instead
+# warning: mknet checks no site's name for [2001:db8::]:22, git.test:22. ` +
+		`If such a server is a proxy, its entry opens every site: set the key proxy instead
 # warning: the command has sent no TLS server name to 2001:db8::. Allowing that address opens all its sites
 # left out: deny dns A denied.test.lan
 # left out: deny dns PTR 1.2.0.192.in-addr.arpa

@@ -175,7 +175,8 @@ func (p *parent) serveControl(listener net.Listener) {
 		case askCounts:
 			_ = json.NewEncoder(conn).Encode(p.status.counts())
 		case askLookups:
-			_, _, _ = conn.(*net.UnixConn).WriteMsgUnix(request[:], unix.UnixRights(p.sockets.lookups[1]), nil) // the caller sees the error
+			rights := unix.UnixRights(p.sockets.lookups[1])
+			_, _, _ = conn.(*net.UnixConn).WriteMsgUnix(request[:], rights, nil) // the caller sees the error
 		case askSockets6:
 			if fds := p.ipv6.Load(); fds != nil {
 				_, _, _ = conn.(*net.UnixConn).WriteMsgUnix(request[:], unix.UnixRights(*fds...), nil) // else the caller binds later
