@@ -123,6 +123,12 @@ func TestLookupsOfTheRelay(t *testing.T) {
 			return nil
 		})
 	})
+	t.Run("learning sees that a name is private", func(t *testing.T) {
+		learner := c.workload(t, "learner", "ok.test")
+		netlab.Run(t, c.Daemon, "policy", "learn", "learner", "--config", c.Config)
+		askProxy(t, learner, innerProxy, "wiki.corp.test:22").isWelcome(t)
+		netlab.Contains(t, c.Command("flows", "learner", "--suggest"), `"wiki.corp.test", private: true`)
+	})
 	t.Run("a later denial of an alias", func(t *testing.T) {
 		open := ask("alias.ok.test").isWelcome(t)
 		netlab.Run(t, c.Daemon, "policy", "deny", "box", "cdn.bad.test", "--config", c.Config)
