@@ -155,10 +155,13 @@ func (c *company) serveProxy(t *testing.T, ns *netlab.Namespace) {
 		} else {
 			_ = r.Write(server) // the same
 		}
-		go func() { _, _ = io.Copy(client, server) }() // it ends with the server's socket
-		_, _ = io.Copy(server, in)
+		go carry(client, server) // it ends with the server's socket
+		carry(server, in)
 	})
 }
+
+// carry copies without splice, because Go keeps its pipes until a garbage collection, and netlab.Clean waits for that.
+func carry(to io.Writer, from io.Reader) { _, _ = io.Copy(struct{ io.Writer }{to}, struct{ io.Reader }{from}) }
 
 // dialIn may run in any goroutine. The connection ends after the limit.
 func dialIn(ns *netlab.Namespace, network, address string, limit time.Duration) (conn net.Conn, err error) {

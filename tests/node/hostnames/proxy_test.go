@@ -101,7 +101,7 @@ func (b *box) wantFlow(t *testing.T, want string) {
 // echo serves a port of the sites, and greets first as SSH does.
 func (l *lab) echo(t *testing.T, port int) {
 	acceptEach(t, l.Internet, port, func(conn net.Conn) {
-		_, _ = io.Copy(conn, io.MultiReader(strings.NewReader("SSH-2.0\n"), conn))
+		carry(conn, io.MultiReader(strings.NewReader("SSH-2.0\n"), conn))
 	})
 }
 
@@ -291,17 +291,15 @@ func TestTargetsBehindAProxy(t *testing.T) {
 }
 
 func TestNoEntrySkipsTheChecks(t *testing.T) {
-	l := newLab(t, proxyKey)
-	l.echo(t, 22)
-	l.startProxy(t, "tinyproxy")
+	c := newCompany(t, "proxy.corp.test")
+	c.serveProxy(t, c.Internet)
+	c.StartNames(t)
 	for i, list := range []string{
-		"203.0.113.2:3128/tcp ok.test", proxyName + ":3128/tcp", "egress: [{to: [{cidr: 203.0.113.2/32}]}]",
+		innerProxy + ":3128/tcp ok.test", "proxy.corp.test:3128/tcp/private", "egress: [{to: [{cidr: 10.0.0.0/8}]}]",
 	} {
-		b := l.bootBehind(t, "veth", fmt.Sprint("box", i), list)
-		b.toProxy(t, netlab.IPv4).send(t, connectTo("bad.test:22", password)).isRefused(t)
+		askProxy(t, c.workload(t, fmt.Sprint("box", i), list), innerProxy, "bad.test:22").isRefused(t)
 	}
-	open := l.bootBehind(t, "veth", "open", "egress: [{protocol: all}]")
-	open.toProxy(t, netlab.IPv4).tunnel(t, "bad.test:22").greeted(t)
+	askProxy(t, c.workload(t, "open", "egress: [{protocol: all}]"), innerProxy, "bad.test:22").isWelcome(t)
 }
 
 func TestFinalDotInATunnel(t *testing.T) {
