@@ -262,4 +262,7 @@ func TestJobDoesNotOpenAnUnknownProxy(t *testing.T) {
 			t.Errorf("%s with %s: %s; want starts=%t", try.flags, try.proxy, said, try.starts)
 		}
 	}
+	out, err := netlab.Try(c.Daemon, "child", "run", "kid", "--config", c.Config, "--allow", "10.0.0.0/8:*",
+		"--exec", "true", "--env", "https_proxy=http://"+innerProxy+":3128", "--", "true", "guest-cid={cid}", "{cmdline}")
+	netlab.Contains(t, fmt.Sprint(out, err), "would open every site")
 }
