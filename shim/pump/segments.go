@@ -67,6 +67,20 @@ type segments struct {
 	unfinished             bool // the checksum covers only the pseudo-header so far
 }
 
+// countSegments returns into how many segments a kernel cuts a packet from the TUN, and the headers of each.
+func countSegments(p []byte) (count, headerBytes int) {
+	h := wire.ParseVnet(p)
+	transport := p[min(atIP+int(h.CsumStart), len(p)):]
+	headerBytes = udpBytes
+	if h.GSOType != wire.GSOUDPL4 && len(transport) > tcpOffset {
+		headerBytes = 4 * int(transport[tcpOffset]>>4)
+	}
+	if h.GSOType == wire.GSONone || h.GSOSize == 0 || len(transport) <= headerBytes {
+		return 1, 0
+	}
+	return (len(transport)-headerBytes-1)/int(h.GSOSize) + 1, int(h.CsumStart) + headerBytes
+}
+
 // parseSegments returns false for a packet that must stay as it is. It does not look at checksums.
 func parseSegments(p []byte) (segments, bool) {
 	s := segments{bytes: p}

@@ -145,6 +145,8 @@ type AttachReply struct {
 	Endpoint endpoint.Endpoint `json:"endpoint"`
 	Queues   int               `json:"queues"`  // number of passed descriptors
 	VnetHdr  bool              `json:"vnetHdr"` // each packet has a 10-byte virtio-net header
+	// CountFile is the file in which mk-shim counts the packets that it sends to the child. Other callers ignore it.
+	CountFile string `json:"countFile,omitempty"`
 }
 
 // ProvisionRequest combines ADD and BIND, in a new namespace of mknetd: POST /v1/provision

@@ -36,15 +36,14 @@ func (c *checker) sampleCounters(ctx context.Context) {
 	c.counters.last = reply.Counters
 }
 
-// checkCounters judges the history, and sends streams until one is counted in both directions. The first may fall
-// short: a total never goes down, so later packets make up for drops that the shim has reported late.
+// checkCounters judges the history, and demands that a stream counts in both directions.
 func (c *checker) checkCounters(ctx context.Context) error {
-	err := eventually(ctx, func() error {
-		before := c.counters.last
-		size, err := c.child.withStream(ctx, c.child.endpoint.Address, endAtOnce)
-		if err != nil {
-			return err
-		}
+	before := c.counters.last
+	size, err := c.child.withStream(ctx, c.child.endpoint.Address, endAtOnce)
+	if err != nil {
+		return err
+	}
+	err = eventually(ctx, func() error { // a shim that cannot write its count to a file reports it later
 		c.sampleCounters(context.WithoutCancel(ctx))
 		received := c.counters.last.RxBytes - before.RxBytes
 		sent := c.counters.last.TxBytes - before.TxBytes

@@ -59,6 +59,7 @@ func (e *Engine) Attach(
 		return none, nil, err
 	}
 	attachRecorded.Here()
+	countFile := e.usage.HandOver(ctx, ep, peer)
 	files, err := e.links.OpenQueues(ctx, ep, ns, req.Queues)
 	if err != nil {
 		return none, nil, err
@@ -66,7 +67,7 @@ func (e *Engine) Attach(
 	queuesOpened.Here()
 	logEvent(e.log, "attached", ep, peer,
 		slog.String("sandbox", ep.Binding.Sandbox.String()), slog.Int("queues", len(files)))
-	return api.AttachReply{Endpoint: ep, Queues: len(files), VnetHdr: true}, files, nil
+	return api.AttachReply{Endpoint: ep, Queues: len(files), VnetHdr: true, CountFile: countFile}, files, nil
 }
 
 // checkAttach returns an error if the process must not get the TUN.

@@ -19,7 +19,8 @@ import (
 // So it stores nothing after the endpoint's deletion.
 type ShimReports struct {
 	store    recordReader
-	reported func(gen endpoint.Generation, offline bool) // called after each report of a shim, without mu
+	reported func(gen endpoint.Generation, offline bool)               // called after each report of a shim, without mu
+	counted  func(endpoint.Generation, api.Counters, endpoint.Process) // the same, but under mu
 
 	watching watch.Shims
 	mu       sync.Mutex
@@ -143,6 +144,7 @@ func (s *ShimReports) reportShim(gen endpoint.Generation, req api.CountersReport
 	if err := checkAttached(ep, peer); err != nil {
 		return err
 	}
+	s.counted(gen, req.Counters, peer)
 	req.Counters = withUsage(req.Counters, api.Traffic{})
 	if err := s.setLocked(gen, req); err != nil {
 		return err

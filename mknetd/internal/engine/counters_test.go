@@ -13,7 +13,7 @@ import (
 
 func TestReportsComeFromTheShimAndNeverGoDown(t *testing.T) {
 	st := emptyStore(t)
-	s := &ShimReports{store: st, reported: func(endpoint.Generation, bool) {}}
+	s := &ShimReports{store: st, reported: func(endpoint.Generation, bool) {}, counted: ignoreCount}
 	shim := endpoint.Process{PID: 7, StartTime: 1}
 	ep := addRecord(t, st, attached(shim))
 	report := func(by endpoint.Process, sessions uint64) error {
@@ -42,7 +42,7 @@ func TestReportsComeFromTheShimAndNeverGoDown(t *testing.T) {
 
 func TestReportsKeepNoConnectionAfterADel(t *testing.T) {
 	st := emptyStore(t)
-	s := &ShimReports{store: st, reported: func(endpoint.Generation, bool) {}}
+	s := &ShimReports{store: st, reported: func(endpoint.Generation, bool) {}, counted: ignoreCount}
 	shim := endpoint.Process{PID: 7}
 	gen := addRecord(t, st, attached(shim)).Generation
 	keep, err := s.Watch(gen, shim)
@@ -69,3 +69,5 @@ func TestReportsKeepNoConnectionAfterADel(t *testing.T) {
 		t.Error("a connection stays open if the DEL comes between Watch and keep")
 	}
 }
+
+func ignoreCount(endpoint.Generation, api.Counters, endpoint.Process) {}

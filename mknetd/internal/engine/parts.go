@@ -9,6 +9,7 @@ import (
 
 	"mknet/internal/linux/loopback"
 	"mknet/internal/wakeup"
+	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/flows"
 	"mknet/mknetd/internal/usage"
 	"mknet/spec/endpoint"
@@ -32,12 +33,14 @@ func (e *Engine) buildParts() {
 	e.outages = &outages{log: e.log, store: e.store}
 	e.reports = &ShimReports{store: e.store, reported: e.outages.onReport(e.ctx)}
 	e.usage = usage.New(usage.Config{
-		Log:    e.log,
-		PinDir: e.cfg.PinDir(),
-		Links:  e.links,
-		Store:  e.store,
-		Report: e.reports.countersOf,
+		Log:      e.log,
+		PinDir:   e.cfg.PinDir(),
+		CountDir: config.CountDir(e.cfg.Socket),
+		Links:    e.links,
+		Store:    e.store,
+		Report:   e.reports.countersOf,
 	})
+	e.reports.counted = e.usage.Reported
 	e.evictor = &evictor{log: e.log, store: e.store}
 	e.holder = &holder{listen: e.HoldPort, proxies: map[heldPort]*loopback.Proxy{}}
 	e.lender = &lender{log: e.log, store: e.store, links: e.links}

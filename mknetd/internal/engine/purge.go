@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
 	"mknet/internal/crash"
+	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/endpoint"
@@ -41,6 +43,7 @@ func (e *Engine) Purge(ctx context.Context, say func(what string)) error {
 		e.links.RoutePools(nil, nil),
 		links.StopForwarding(),
 		e.store.SaveUsage(nil),
+		os.RemoveAll(config.CountDir(e.cfg.Socket)),
 		e.host.RemoveIPv6(ctx, say),
 	); err != nil {
 		return err

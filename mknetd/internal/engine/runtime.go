@@ -100,6 +100,7 @@ func (e *Engine) AttachRuntime(
 	if err := e.replaceMissingTun(ctx, ep, ns); err != nil {
 		return nil, err
 	}
+	e.usage.HandOver(ctx, ep, peer)
 	queue, err := e.links.OpenPlainQueue(ctx, ep, ns)
 	if errors.Is(err, links.ErrQueueOpen) {
 		err = api.Retryablef(api.FailedPrecondition, "endpoint %s: close the descriptor of the last ATTACH first", gen)

@@ -32,7 +32,7 @@ func TestViewNamesTheLastHop(t *testing.T) {
 		st := emptyStore(t)
 		ep := addRecord(t, st, endpoint.Endpoint{Binding: c.binding})
 		ns := &lostNamespace{held: !c.closed}
-		reports := &ShimReports{store: st, reported: func(endpoint.Generation, bool) {}}
+		reports := &ShimReports{store: st, reported: func(endpoint.Generation, bool) {}, counted: ignoreCount}
 		v := View{reports: reports, liveness: &liveness{store: st, dhcp: ns, links: ns}}
 		if c.cause != "" {
 			report := api.CountersReport{Offline: api.Offline{Cause: c.cause}}

@@ -3,6 +3,7 @@ package usage
 import (
 	"time"
 
+	"mknet/internal/link/rxcount"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/api"
@@ -31,7 +32,8 @@ type ledger struct {
 	TakenDrops  uint64
 
 	IngressDrops, EgressDrops, ShimDrops tally
-	BacklogPackets, BacklogBytes         tally
+
+	_ [32]byte // not spare: a pinned ledger may have other values than 0 here
 
 	Joined datapath.Joined // at the last sample
 	Hidden count           // see hiddenSegments
@@ -57,6 +59,7 @@ type sample struct {
 	device                    links.Delivered
 	ingressDrops, egressDrops uint64
 	shim                      *api.Counters // nil: no shim has reported to this mknetd
+	sentOn                    rxcount.Count // to a child
 }
 
 // advance adds a sample. No total goes down.
@@ -75,15 +78,25 @@ func (l *ledger) advance(ep endpoint.Endpoint, s sample) {
 	l.IngressDrops.follow(s.ingressDrops)
 	l.EgressDrops.follow(s.egressDrops)
 	if s.shim != nil {
-		l.followShim(*s.shim)
+		var all uint64
+		for _, d := range s.shim.Drops {
+			all += d.Packets
+		}
+		l.ShimDrops.follow(all)
 	}
 	l.Hidden = l.Hidden.Plus(hiddenSegments(&before, l))
 	l.Sent = higher(l.Sent, s.metered.Sent)
-	received := l.delivered().Plus(l.Hidden).Plus(s.metered.Direct)
+	received := l.Taken.Plus(l.Hidden).Plus(s.metered.Direct)
 	drops := s.metered.Drops + l.TakenDrops + l.IngressDrops.Sum + l.EgressDrops.Sum + l.ShimDrops.Sum
 	if before.At == 0 { // after raiseTo, the part that the counters lack must not swallow new packets
 		l.Taken = l.Taken.Plus(l.Received.Minus(received))
 		l.TakenDrops += l.Drops - min(l.Drops, drops)
+	}
+	switch {
+	case s.sentOn.ByShim:
+		received = count{Packets: s.sentOn.Packets, Bytes: s.sentOn.Bytes}
+	case ep.Mode.HasShim() && before.At != 0: // only the growth counts, because Taken has the drops of earlier shims
+		received = l.Received.Plus(received.Minus(before.Taken.Plus(before.Hidden)))
 	}
 	l.Received = higher(l.Received, received)
 	l.Drops = max(l.Drops, drops)
@@ -100,13 +113,8 @@ func (l *ledger) raiseTo(saved api.Traffic) {
 	}
 }
 
-// delivered returns the packets that have passed all queues, as the devices count them.
-func (l *ledger) delivered() count {
-	return l.Taken.Minus(count{Packets: l.BacklogPackets.Sum, Bytes: l.BacklogBytes.Sum})
-}
-
 // queueDrops returns the number of offered packets that a queue has dropped.
-func (l *ledger) queueDrops() uint64 { return l.IngressDrops.Sum + l.TakenDrops + l.BacklogPackets.Sum }
+func (l *ledger) queueDrops() uint64 { return l.IngressDrops.Sum + l.TakenDrops }
 
 func (l *ledger) followDevice(d links.Delivered) {
 	if l.Device != uint64(d.Index) {
@@ -140,20 +148,6 @@ func (l *ledger) sinceLastSample(ep endpoint.Endpoint, s sample) count {
 	}
 	share := allowed / float64(offered.Bytes)
 	return count{Packets: uint64(share * float64(offered.Packets)), Bytes: uint64(allowed)}
-}
-
-func (l *ledger) followShim(c api.Counters) {
-	var all uint64
-	var backlog api.Drops
-	for _, d := range c.Drops {
-		all += d.Packets
-		if d.Reason == api.BacklogFull { // the TUN has counted these
-			backlog = d
-		}
-	}
-	l.ShimDrops.follow(all)
-	l.BacklogPackets.follow(backlog.Packets)
-	l.BacklogBytes.follow(backlog.Bytes)
 }
 
 // addGrowth adds the difference between two states of another ledger to a sum.

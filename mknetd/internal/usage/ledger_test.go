@@ -4,12 +4,15 @@ import (
 	"encoding/binary"
 	"testing"
 	"time"
+	"unsafe"
 
+	"mknet/internal/link/rxcount"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/datapath/pins"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
+	"mknet/tests/lab/netlab"
 )
 
 func TestLedgerFitsItsMap(t *testing.T) {
@@ -28,8 +31,8 @@ func TestReceivedBytes(t *testing.T) {
 		metered := datapath.Metered{Offered: count{Bytes: offered}}
 		return sample{metered: metered, device: links.Delivered{Index: index, Bytes: taken}}
 	}
-	dropped := func(s sample, bytes uint64) sample {
-		s.shim = &api.Counters{Drops: []api.Drops{{Reason: api.BacklogFull, Packets: 1, Bytes: bytes}}}
+	sentOn := func(s sample, bytes uint64) sample {
+		s.sentOn = rxcount.Count{Bytes: bytes, ByShim: true}
 		return s
 	}
 	for _, c := range []struct {
@@ -43,8 +46,10 @@ func TestReceivedBytes(t *testing.T) {
 		{"a lost device", child, []sample{at(100, 3, 100), at(5100, 0, 0), at(9000, 0, 0)}, 5100},
 		{"a lost device with a limit", limited, []sample{at(100, 3, 100), at(5100, 0, 0)}, 1100},
 		{"a lost device without a child", parked, []sample{at(100, 3, 100), at(5100, 0, 0)}, 100},
-		{"drops of the shim", child, []sample{dropped(at(0, 3, 100), 30), at(0, 3, 200)}, 170},
-		{"late drops of the shim", child, []sample{at(0, 3, 100), dropped(at(0, 3, 100), 30)}, 100},
+		{"a shim that drops", child, []sample{sentOn(at(0, 3, 100), 30), sentOn(at(0, 3, 900), 70)}, 70},
+		{"a shim that reports late", child, []sample{sentOn(at(0, 3, 100), 0), sentOn(at(0, 3, 100), 30)}, 30},
+		{"a lost device with a shim", child, []sample{sentOn(at(100, 3, 100), 100), sentOn(at(5100, 0, 0), 150)}, 150},
+		{"a runtime after a shim", child, []sample{sentOn(at(0, 3, 900), 70), at(0, 3, 900), at(0, 4, 10)}, 80},
 	} {
 		var l ledger
 		for i, s := range c.samples {
@@ -71,5 +76,27 @@ func TestLedgerGoesOnFromSavedTotals(t *testing.T) {
 		if l.Received.Bytes != c.want || l.Drops != c.want {
 			t.Errorf("%s: %d bytes and %d drops, want %d of each", name, l.Received.Bytes, l.Drops, c.want)
 		}
+	}
+}
+
+// The last release has left the backlog's drops in Taken, and their sums in the bytes after ShimDrops.
+func TestPinnedLedgerWithDropsOfABacklog(t *testing.T) {
+	const backlogAt = 176
+	old := ledger{At: 1, Device: 3, Received: count{Bytes: 300}, Taken: count{Bytes: 1000}, DeviceCount: count{Bytes: 1000}}
+	pinned, err := binary.Append(nil, binary.NativeEndian, old)
+	netlab.Must(t, err)
+	for i, value := range []uint64{7, 7, 700, 700} {
+		binary.NativeEndian.PutUint64(pinned[backlogAt+8*i:], value)
+	}
+	var l ledger
+	_, err = binary.Decode(pinned, binary.NativeEndian, &l)
+	netlab.Must(t, err)
+	if l != old || unsafe.Offsetof(l.Joined) != backlogAt+32 {
+		t.Fatalf("the layout has changed: got %+v, want %+v", l, old)
+	}
+	parked := endpoint.Endpoint{Mode: endpoint.Multikernel, State: endpoint.Ready}
+	l.advance(parked, sample{at: 2, device: links.Delivered{Index: 3, Bytes: 1000}})
+	if l.Received != old.Received {
+		t.Errorf("the total has gone from %v to %v", old.Received, l.Received)
 	}
 }

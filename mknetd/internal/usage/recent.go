@@ -3,7 +3,6 @@ package usage
 import (
 	"context"
 
-	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -30,22 +29,22 @@ func (m *Meter) ofIdle(ep endpoint.Endpoint) (_ api.Traffic, idle bool) {
 		return api.Traffic{}, false
 	}
 	metered, err := maps.Read(ep.Address)
-	return l.traffic(), err == nil && l.staysAt(ep, metered, m.cfg.Report(ep.Generation))
+	s := sample{metered: metered}
+	m.readShim(ep, &s)
+	return l.traffic(), err == nil && l.staysAt(ep, s)
 }
 
 // staysAt reports whether the devices have counted each offered packet, and the other counters add nothing.
-func (l *ledger) staysAt(ep endpoint.Endpoint, metered datapath.Metered, shim *api.Counters) bool {
-	if metered.Offered != l.Offered || l.Taken.Packets+l.TakenDrops+l.IngressDrops.Sum < l.Offered.Packets {
+// The sample needs no counters of devices.
+func (l *ledger) staysAt(ep endpoint.Endpoint, s sample) bool {
+	if s.metered.Offered != l.Offered || l.Taken.Packets+l.TakenDrops+l.IngressDrops.Sum < l.Offered.Packets {
 		return false
 	}
+	s.at = l.At
+	s.device = links.Delivered{Index: int(l.Device)}
+	s.ingressDrops = l.IngressDrops.Last
+	s.egressDrops = l.EgressDrops.Last
 	next := *l
-	next.advance(ep, sample{
-		at:           l.At,
-		metered:      metered,
-		device:       links.Delivered{Index: int(l.Device)},
-		ingressDrops: l.IngressDrops.Last,
-		egressDrops:  l.EgressDrops.Last,
-		shim:         shim,
-	})
+	next.advance(ep, s)
 	return next.traffic() == l.traffic()
 }

@@ -30,7 +30,7 @@ func TestOnlyASettledLedgerSkipsItsDevices(t *testing.T) {
 		var l ledger
 		device := links.Delivered{Index: 7, Packets: tt.delivered, Bytes: 100 * tt.delivered}
 		l.advance(ep, sample{at: 1, metered: known, device: device})
-		if got := l.staysAt(ep, tt.now, tt.shim); got != tt.want {
+		if got := l.staysAt(ep, sample{metered: tt.now, shim: tt.shim}); got != tt.want {
 			t.Errorf("%s: got %t, want %t", name, got, tt.want)
 		}
 	}

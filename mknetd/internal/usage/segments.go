@@ -19,7 +19,7 @@ func hiddenSegments(before, after *ledger) count {
 	headerBytes := float64(after.Joined.HeaderBytes-before.Joined.HeaderBytes) / joined
 	segmentBytes := float64(after.Joined.PayloadBytes-before.Joined.PayloadBytes) / joined
 	offered := after.Offered.Minus(before.Offered)
-	delivered := after.delivered().Minus(before.delivered())
+	delivered := after.Taken.Minus(before.Taken)
 	payload := func(c count) float64 { return float64(c.Bytes) - float64(c.Packets)*headerBytes }
 
 	lost := (payload(offered) - payload(delivered)) / segmentBytes // below 0 if a queue has become shorter

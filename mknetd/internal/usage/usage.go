@@ -6,6 +6,9 @@
 // the growth to the endpoint's ledger, in a pinned map, before it returns a total. A reboot or a new bpffs ends that
 // map, so the store gets a copy of the totals. An endpoint that has lost its ledger goes on from that copy.
 //
+// A child's shim drops some of the packets that it reads from the TUN. So the shim counts the received packets itself,
+// in a file of package rxcount. The TUN's counter serves only a runtime that carries the packets without such a count.
+//
 // Lock order: an endpoint's ledger, then Meter.mu.
 package usage
 
@@ -32,10 +35,11 @@ import (
 
 // Config has the dependencies of a Meter.
 type Config struct {
-	Log    *slog.Logger
-	PinDir string
-	Links  *links.Host
-	Store  interface {
+	Log      *slog.Logger
+	PinDir   string
+	CountDir string // has the files of package rxcount
+	Links    *links.Host
+	Store    interface {
 		Has(endpoint.Generation) bool
 		Count() int
 		Select(wanted func(*endpoint.Endpoint) bool) []endpoint.Endpoint
@@ -99,6 +103,7 @@ func (m *Meter) End(gen endpoint.Generation) (api.Traffic, error) {
 	m.ledgers[gen[0]].Lock()
 	defer m.ledgers[gen[0]].Unlock()
 	m.awaited.Delete(gen)
+	_ = os.Remove(m.countFile(gen)) // only a child has one
 	maps, l, err := m.ledgerLocked(gen)
 	switch {
 	case err == nil:
@@ -160,7 +165,7 @@ func (m *Meter) update(ctx context.Context, ep endpoint.Endpoint, always bool) (
 }
 
 func (m *Meter) readDevices(ctx context.Context, ep endpoint.Endpoint, s *sample) (err error) {
-	s.shim = m.cfg.Report(ep.Generation)
+	m.readShim(ep, s)
 	s.device, err = m.cfg.Links.Delivered(ep)
 	if err != nil || ep.Bandwidth == nil || s.device.Index == 0 {
 		return err

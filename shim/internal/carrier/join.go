@@ -89,6 +89,9 @@ func (c *Carrier) attachAgain(ctx context.Context) error {
 		return binding.AsGone(err)
 	}
 	c.binding = fresh
+	if billed := c.counters.Billed; billed != nil {
+		billed.ByShim.Store(true) // each ATTACH clears it
+	}
 	return nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"mknet/internal/crash"
+	"mknet/internal/link/rxcount"
 	"mknet/internal/wakeup"
 	"mknet/shim/internal/binding"
 	"mknet/spec/api"
@@ -36,6 +37,18 @@ type reporter struct {
 	c     *Carrier
 	gen   endpoint.Generation
 	begun bool // the counters of earlier shims were read
+}
+
+// mapCount lets the pump count in mknetd's file. If that fails, mknetd takes the count from the reports.
+func (c *Carrier) mapCount(b *binding.Binding) (unmap func()) {
+	count, unmap, err := rxcount.Map(b.CountFile)
+	if err != nil {
+		c.cfg.Log.Info("the child's usage depends on reports", "endpoint", b.Endpoint.Generation.Short(), "err", err)
+		return func() {}
+	}
+	count.ByShim.Store(true)
+	c.counters.Billed = count
+	return unmap
 }
 
 // startReports starts the reports. The returned function takes the error that ends the shim, sends
@@ -124,6 +137,10 @@ func (r *reporter) report(ctx context.Context) error {
 	status := r.c.Status()
 	report := api.CountersReport{
 		Sandbox: status.Sandbox, Counters: status.Counters, NoIPv6: status.NoIPv6, Offline: status.Offline,
+	}
+	if billed := r.c.counters.Billed; billed != nil {
+		report.Counters.TxPackets = billed.Packets.Load()
+		report.Counters.TxBytes = billed.Bytes.Load()
 	}
 	err := r.c.cfg.Figures.ReportCounters(ctx, r.gen, report)
 	countersReported.Here()
