@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	wire "mknet/spec/pump"
 )
 
@@ -63,7 +65,7 @@ func TestBytesThatNameAFlow(t *testing.T) {
 		b := newBacklog()
 		p := laidOut(tt.layout, tt.values)
 		for at, letter := range tt.layout {
-			differs := b.classify(flipped(p, at)) != b.classify(p)
+			differs := b.queueOf(flipped(p, at)) != b.queueOf(p)
 			if letter != '?' && differs != (letter == 'F') {
 				t.Errorf("%s: byte %d is %c, but another value gives another queue: %t", name, at, letter, differs)
 			}
@@ -87,19 +89,19 @@ func TestLaterFragmentsFindTheirDatagram(t *testing.T) {
 			return p
 		}
 		b := newBacklog()
-		queue := b.classify(fragment(tt.more, 1))
-		equal(t, name+": a whole datagram of the flow", b.classify(fragment(0, 1)), queue)
-		if b.classify(fragment(tt.reserved, 2)) == queue {
+		queue := b.queueOf(fragment(tt.more, 1))
+		equal(t, name+": a whole datagram of the flow", b.queueOf(fragment(0, 1)), queue)
+		if b.queueOf(fragment(tt.reserved, 2)) == queue {
 			t.Errorf("%s: a whole datagram of another flow follows the fragment", name)
 		}
 		for bit := range 13 {
-			equal(t, fmt.Sprint(name, ": offset bit ", bit), b.classify(fragment(tt.offset<<bit, 3)), queue)
+			equal(t, fmt.Sprint(name, ": offset bit ", bit), b.queueOf(fragment(tt.offset<<bit, 3)), queue)
 		}
 		for at, letter := range tt.layout {
 			if letter == '?' {
 				continue
 			}
-			follows := b.classify(flipped(fragment(tt.offset|tt.more, 3), at)) == queue
+			follows := b.queueOf(flipped(fragment(tt.offset|tt.more, 3), at)) == queue
 			if follows != (letter == '.') {
 				t.Errorf("%s: byte %d is %c, but a fragment with another value follows: %t", name, at, letter, follows)
 			}
@@ -163,5 +165,47 @@ func TestBacklogHolds4MiB(t *testing.T) {
 				t.Errorf("a packet of %d bytes has %d, in a buffer of %d", n, len(p.bytes), cap(p.bytes))
 			}
 		}
+	}
+}
+
+// A veth of the lab holds 1.4 MB, and a device's default queue 1,000 packets.
+func TestBurstThatFitsAVethIsKept(t *testing.T) {
+	for _, protocol := range []byte{unix.IPPROTO_TCP, unix.IPPROTO_UDP, unix.IPPROTO_ICMP} {
+		for _, c := range []struct{ mtu, bytes, packets int }{
+			{1400, 100, 13000}, {576, 576, 2400}, {1400, 1400, 1000}, {1500, 1500, 1000}, {9000, 9000, 1000},
+		} {
+			cfg := config()
+			cfg.MTUBytes = c.mtu
+			q, _ := newTun(t, false)
+			b := &newSession(cfg, q, Connection{Conn: discard{}}).sender.backlog
+			dropped := 0
+			for range c.packets {
+				dropped += b.put(ofProtocol(protocol, c.bytes))
+			}
+			equal(t, fmt.Sprintf("drops of protocol %d, %+v", protocol, c), dropped, 0)
+		}
+	}
+}
+
+func TestSmallPacketsSurviveAThousandDownloads(t *testing.T) {
+	for name, p := range map[string][]byte{
+		"a query": ofProtocol(unix.IPPROTO_UDP, 68),
+		"a ping":  ofProtocol(unix.IPPROTO_ICMP, 84),
+		"a SYN":   bareTCP(7, flagSYN),
+	} {
+		b := newBacklog()
+		download := func(packets int) {
+			for i := range packets {
+				b.put(ofFlow(uint16(i%1000), 1400, 0))
+			}
+		}
+		download(2000)
+		b.put(p)
+		download(5000)
+		got := b.get()
+		for got != nil && !bytes.Equal(got, p) {
+			got = b.get()
+		}
+		equal(t, name+" is kept", got != nil, true)
 	}
 }

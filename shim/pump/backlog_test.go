@@ -21,13 +21,36 @@ func ofFlow(port uint16, n int, number uint32) []byte {
 	p := packet(n, 2, number)
 	p[9] = unix.IPPROTO_TCP
 	binary.BigEndian.PutUint16(p[20:], port)
+	if n >= 44 {
+		p[20+tcpOffset] = 5 << 4
+		p[20+tcpFlags] = flagACK
+	}
+	return p
+}
+
+// bareTCP is a TCP packet with timestamps and without data.
+func bareTCP(port uint16, flags byte) []byte {
+	p := ofFlow(port, 52, 0)
+	p[20+tcpOffset] = 8 << 4
+	p[20+tcpFlags] = flags
+	return p
+}
+
+func ofProtocol(protocol byte, n int) []byte {
+	p := ofFlow(53, n, 0)
+	p[9] = protocol
 	return p
 }
 
 func portOf(p []byte) uint16   { return binary.BigEndian.Uint16(p[20:]) }
 func numberOf(p []byte) uint32 { return binary.BigEndian.Uint32(p[len(p)-4:]) }
 
-func newBacklog() *backlog { return &backlog{quantum: messageQuantumBytes} }
+func newBacklog() *backlog { return &backlog{quantum: messageQuantumBytes, limit: backlogBytes} }
+
+func (b *backlog) queueOf(p []byte) uint16 {
+	queue, _ := b.classify(p)
+	return queue
+}
 
 func (b *backlog) put(p []byte) (dropped int) {
 	h := hold(largestHeldBytes)

@@ -9,9 +9,10 @@ import (
 
 // held is a packet in a backlog, as the TUN gave it.
 type held struct {
-	bytes []byte
-	next  *held
-	size  int // index in spare
+	bytes  []byte
+	next   *held
+	size   int // index in spare
+	weight int // in its backlog
 }
 
 // spare has free packets of 256 bytes, 512 bytes and so on. The last ones have room for any

@@ -51,6 +51,8 @@ const (
 	dontFragment = 0x4000
 
 	flagFIN = 0x01
+	flagSYN = 0x02
+	flagRST = 0x04
 	flagPSH = 0x08
 	flagACK = 0x10
 	flagECE = 0x40

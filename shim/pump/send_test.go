@@ -78,8 +78,9 @@ func TestReadsOfAQueue(t *testing.T) {
 	runBubble(t, "a flood is read 512 packets at a time", func(t *testing.T) {
 		s, q := queued(t, ringConfig(), slices.Repeat([]int{100}, 1025)...)
 		b := s.sender
+		b.backlog.limit = 1024 * weight(95, 0)
 		netlab.Must(t, q.raw.Control(b.load))
-		equal(t, "packets", b.backlog.bytes/minCostBytes, 512)
+		equal(t, "packets", b.backlog.bytes/weight(95, 0), 512)
 		netlab.Must(t, q.raw.Control(b.load))
 		equal(t, "drops of a full backlog", s.cfg.Counters.Snapshot().Drops, nil)
 		netlab.Must(t, q.raw.Control(b.load))

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	wire "mknet/spec/pump"
 )
 
@@ -36,18 +38,25 @@ func (b crowdedSender) sendAll() (frames int) {
 func TestThinFlowShortensTheWindowOfBulk(t *testing.T) {
 	const whole, quarter = 17, 5 // packets of the download
 	for name, tt := range map[string]struct {
-		port        uint16
-		bytes, want int
+		packets [][]byte
+		want    int
 	}{
-		"an acknowledgement":    {2, largestAckBytes, whole},
-		"a small request":       {2, largestAckBytes + 1, quarter},
-		"a large request":       {2, minCostBytes, quarter},
-		"another download":      {2, minCostBytes + 1, whole},
-		"the end of a download": {1, 200, whole - 1},
+		"a pure ACK":            {[][]byte{bareTCP(2, flagACK)}, whole},
+		"a SYN":                 {[][]byte{bareTCP(2, flagSYN)}, quarter},
+		"the answer to a SYN":   {[][]byte{bareTCP(2, flagSYN|flagACK)}, quarter},
+		"a FIN":                 {[][]byte{bareTCP(2, flagFIN|flagACK)}, quarter},
+		"an ACK and a key":      {[][]byte{bareTCP(2, flagACK), ofFlow(2, 44, 0)}, quarter},
+		"a ping":                {[][]byte{ofProtocol(unix.IPPROTO_ICMP, 28)}, quarter},
+		"two queries":           {[][]byte{ofProtocol(unix.IPPROTO_UDP, 68), ofProtocol(unix.IPPROTO_UDP, 68)}, quarter},
+		"a large request":       {[][]byte{ofFlow(2, minCostBytes, 0)}, quarter},
+		"another download":      {[][]byte{ofFlow(2, minCostBytes+1, 0)}, whole},
+		"the end of a download": {[][]byte{ofFlow(1, 200, 0)}, whole - 1},
 	} {
 		b := newCrowdedSender(t)
-		b.backlog.put(ofFlow(tt.port, tt.bytes, 0))
-		equal(t, name, b.sendAll()-1, tt.want)
+		for _, p := range tt.packets {
+			b.backlog.put(p)
+		}
+		equal(t, name, b.sendAll()-len(tt.packets), tt.want)
 	}
 }
 
