@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -80,7 +81,7 @@ type answering struct {
 func (a answering) Configure(context.Context, pump.LinkConfig) (pump.Ack, error) { return a.ack, nil }
 
 func ackWith(lanes int, noIPv6 string) pump.Ack {
-	return pump.Ack{Lanes: lanes, Windows: testOffer().Windows[:lanes], NoIPv6: noIPv6}
+	return pump.Ack{Lanes: lanes, Windows: slices.Repeat(testOffer().Windows, lanes), NoIPv6: noIPv6}
 }
 
 func credentials(c Credentials, err error) func() (Credentials, error) {
@@ -93,7 +94,7 @@ func TestAgentLogsItsOwnProblems(t *testing.T) {
 		"read our identity: EOF":    func(s *Server, _ *recorder) { s.Credentials = credentials(once, io.EOF) },
 		"malformed hello":           func(s *Server, _ *recorder) { s.Credentials = credentials(Credentials{}, nil) },
 		"no place to keep the next": func(s *Server, _ *recorder) { s.Credentials = credentials(once, nil) },
-		"2 lanes, must be 1 to 1":   func(s *Server, r *recorder) { s.Handler = answering{r, ackWith(2, "")} },
+		"2 lanes and 2 windows":     func(s *Server, r *recorder) { s.Handler = answering{r, ackWith(2, "")} },
 	} {
 		runBubble(t, want, func(t *testing.T) {
 			a, c := pipeAgent(t, edit)

@@ -20,19 +20,17 @@ import (
 
 func TestSession(t *testing.T) {
 	for _, tt := range []struct {
-		name    string
-		offered int
-		sealed  bool
+		name   string
+		sealed bool
 	}{
-		{"plain", 1, false},
-		{"sealed", 1, true},
-		{"an older shim offers two connections", 2, false},
+		{"plain", false},
+		{"sealed", true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			l, dial := unixListener(t)
 			a := startAgent(t, l, nil)
 			offer := testOffer()
-			offer.Lanes, offer.Windows, offer.Sealed = tt.offered, offer.Windows[:tt.offered], tt.sealed
+			offer.Sealed = tt.sealed
 			s, err := testClient(t, dial).Open(t.Context(), offer)
 			if err != nil {
 				t.Fatal(err)

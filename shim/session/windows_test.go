@@ -25,7 +25,7 @@ func TestWindowsAreCheckedInTheHandshake(t *testing.T) {
 		l, dial := unixListener(t)
 		a := startAgent(t, l, nil)
 		offer := testOffer()
-		offer.Windows = []pump.Window{pump.StreamWindow, tooSmall}
+		offer.Windows = []pump.Window{tooSmall}
 		if _, err := testClient(t, dial).Open(t.Context(), offer); !errors.Is(err, pump.ErrMalformedConfig) {
 			t.Errorf("got %v, want ErrMalformedConfig", err)
 		}

@@ -14,11 +14,10 @@ import (
 
 // Limits of a LinkConfig.
 const (
-	MinKeepalive    = 100 * time.Millisecond
-	MaxKeepalive    = 10 * time.Minute
-	maxRefusedText  = 256
-	maxOffloads     = 0xff // TUN_F_* bits, also of later kernels
-	maxOfferedLanes = 2
+	MinKeepalive   = 100 * time.Millisecond
+	MaxKeepalive   = 10 * time.Minute
+	maxRefusedText = 256
+	maxOffloads    = 0xff // TUN_F_* bits, also of later kernels
 )
 
 // Window is how much a receiver allows the sender to send at first.
@@ -41,8 +40,8 @@ type LinkConfig struct {
 
 	VnetHdr  bool     `json:"vnetHdr"`  // the shim's TUN has virtio-net headers
 	Offloads Offloads `json:"offloads"` // TUN_F_* bits that the shim's kernel supports
-	Lanes    int      `json:"lanes"`    // connections that the shim offers: 1 or 2; the agent takes one
-	Windows  []Window `json:"windows"`  // credit from the shim, for each of them
+	Lanes    int      `json:"lanes"`    // always 1
+	Windows  []Window `json:"windows"`  // one: the credit from the shim
 
 	Keepalive Milliseconds `json:"keepaliveMs"` // a peer that is silent for this time is dead
 	Sealed    bool         `json:"sealed"`      // encrypt data frames too
@@ -121,7 +120,7 @@ func (c LinkConfig) Validate() error {
 	if c.NextToken != nil && *c.NextToken == (Token{}) {
 		return badConfig("next token is all zero")
 	}
-	if err := checkWindows(c.Lanes, maxOfferedLanes, c.Windows); err != nil {
+	if err := checkWindows(c.Lanes, c.Windows); err != nil {
 		return err
 	}
 	if err := c.DNS.Validate(); err != nil {
@@ -143,17 +142,12 @@ func (c LinkConfig) validate6() error {
 	return nil
 }
 
-func checkWindows(lanes, most int, windows []Window) error {
-	switch {
-	case lanes < 1 || lanes > most:
-		return badConfig("%d lanes, must be 1 to %d", lanes, most)
-	case len(windows) != lanes:
-		return badConfig("%d windows for %d lanes", len(windows), lanes)
+func checkWindows(lanes int, windows []Window) error {
+	if lanes != 1 || len(windows) != 1 {
+		return badConfig("%d lanes and %d windows, must be one of each", lanes, len(windows))
 	}
-	for _, w := range windows {
-		if err := w.Validate(); err != nil {
-			return badConfig("%v", err)
-		}
+	if err := windows[0].Validate(); err != nil {
+		return badConfig("%v", err)
 	}
 	return nil
 }
@@ -174,7 +168,7 @@ func (a Ack) Validate() error {
 	if a.Offloads > maxOffloads || !a.VnetHdr && a.Offloads != 0 {
 		return badConfig("offloads %#x with vnetHdr %t", a.Offloads, a.VnetHdr)
 	}
-	return checkWindows(a.Lanes, 1, a.Windows)
+	return checkWindows(a.Lanes, a.Windows)
 }
 
 // Printable makes a text valid for Ack.Refused: printable ASCII, at most 256 bytes.

@@ -17,14 +17,14 @@ func testConfig() LinkConfig {
 	return LinkConfig{
 		Link: "mkn0", Address: netip.MustParsePrefix("172.30.30.2/30"), Gateway: netip.MustParseAddr("172.30.30.1"), MTUBytes: 1400,
 		DNS:     endpoint.DNS{Nameservers: []string{"169.254.169.254", "2001:db8::1"}, Domain: "example.org", Search: []string{"a.example.org"}, Options: []string{"ndots:2"}},
-		VnetHdr: true, Offloads: 0x6f, Lanes: 2, Windows: []Window{{1 << 20, 4096}, {256 << 10, 4096}},
+		VnetHdr: true, Offloads: 0x6f, Lanes: 1, Windows: []Window{{1 << 20, 4096}},
 		Keepalive: Milliseconds(5 * time.Second), Sealed: true, NextToken: &next,
 	}
 }
 
 func TestLinkConfigGolden(t *testing.T) {
 	plain := testConfig()
-	plain.DNS, plain.VnetHdr, plain.Offloads, plain.Lanes, plain.Windows = endpoint.DNS{}, false, 0, 1, plain.Windows[:1]
+	plain.DNS, plain.VnetHdr, plain.Offloads = endpoint.DNS{}, false, 0
 	plain.Sealed, plain.NextToken = false, nil
 	for name, c := range map[string]LinkConfig{"linkconfig-full": testConfig(), "linkconfig-plain": plain} {
 		b, err := EncodeLinkConfig(c)
@@ -88,13 +88,13 @@ func TestLinkConfigRefuses(t *testing.T) {
 		{"unknown offload", func(c *LinkConfig) { c.Offloads = 0x100 }},
 		{"offload without the header", func(c *LinkConfig) { c.VnetHdr = false }},
 		{"no lane", func(c *LinkConfig) { c.Lanes, c.Windows = 0, nil }},
-		{"three lanes", func(c *LinkConfig) { c.Lanes, c.Windows = 3, make([]Window, 3) }},
-		{"window missing", func(c *LinkConfig) { c.Windows = c.Windows[:1] }},
-		{"window below two frames", func(c *LinkConfig) { c.Windows = []Window{{MinWindowBytes - 1, 16}, StreamWindow} }},
+		{"two lanes", func(c *LinkConfig) { c.Lanes, c.Windows = 2, []Window{StreamWindow, StreamWindow} }},
+		{"window missing", func(c *LinkConfig) { c.Windows = nil }},
+		{"window below two frames", func(c *LinkConfig) { c.Windows = []Window{{MinWindowBytes - 1, 16}} }},
 		{"window below four messages", func(c *LinkConfig) {
-			c.Windows = []Window{StreamWindow, {MinWindowBytes, MinWindowMessages - 1}}
+			c.Windows = []Window{{MinWindowBytes, MinWindowMessages - 1}}
 		}},
-		{"window above the most", func(c *LinkConfig) { c.Windows = []Window{{MaxWindowBytes + 1, 16}, StreamWindow} }},
+		{"window above the most", func(c *LinkConfig) { c.Windows = []Window{{MaxWindowBytes + 1, 16}} }},
 		{"window without messages", func(c *LinkConfig) { c.Windows = []Window{StreamWindow, {Bytes: 1 << 20}} }},
 		{"no keepalive", func(c *LinkConfig) { c.Keepalive = 0 }},
 		{"keepalive in microseconds", func(c *LinkConfig) { c.Keepalive += Milliseconds(time.Microsecond) }},
