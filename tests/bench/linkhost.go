@@ -198,6 +198,9 @@ func (h *linkHost) measure(row pumpRow, window time.Duration) (reply linkReply, 
 		h.server.Pace(row.uplink.pacedMbits)
 		h.uplink = row.uplink
 	}
+	if row.load.BothWays {
+		row.windows = h.link.twoWayWindows
+	}
 	window *= time.Duration(max(row.windows, 1))
 	row.load.Timeout = time.Second + 2*window
 	defer func() {

@@ -21,6 +21,8 @@ type link struct {
 	program string // of a peer, in bin/peers; empty for mknet
 	build   build
 	plain   bool // it has no IP, and so no uplink
+
+	twoWayWindows int // the length of a row with traffic in both directions, if that is more than one window
 }
 
 const nearIP, farIP = "10.9.0.1", "10.9.0.2"

@@ -52,7 +52,13 @@ var guestStage = pumpStage{
 	inGuest: true,
 	links: slices.Concat(
 		link{name: child, title: "mknet's child on vsock", start: childOnVsock()}.inEachBuild(),
-		link{name: "child-sealed", title: "mknet's child, sealed", start: childOnVsock("--sealed")}.inEachBuild(),
+		link{
+			name:  "child-sealed",
+			title: "mknet's child, sealed",
+			start: childOnVsock("--sealed"),
+			// Emulated AES is so slow that one direction's turn fills many slices of a single window.
+			twoWayWindows: 12,
+		}.inEachBuild(),
 		link{name: tap, title: "a NIC on mknet's TAP", start: nicOnTAP}.inEachBuild(),
 		[]link{
 			{name: childTwin, title: "the child's twin", start: childOnVsock()},
@@ -66,7 +72,7 @@ var guestStage = pumpStage{
 		}),
 	rows: []pumpRow{
 		findRow("down"), findRow("up"), findRow("both"), findRow("down64"), findRow("paced64"),
-		findRow("request"), findRow("wait-down"),
+		findRow("request"), findRow("wait-down"), findRow("wait-40"), findRow("wait-200"),
 	},
 	ratios: [][2]string{
 		{child, childTwin},
@@ -96,6 +102,8 @@ var pumpRows = []pumpRow{
 	{name: "request", title: "a request on an idle link", load: side.Load{Requests: side.BackToBack}, tail: true},
 	{name: "connect", title: "a connection with a request", load: side.Load{Requests: side.NewConnections}, tail: true},
 	{name: "wait-down", title: "a request beside four downloads", load: sparse(downloads(4)), tail: true, windows: 2},
+	{name: "wait-40", title: "a request of 40 bytes beside four downloads", load: smallRequests(40)},
+	{name: "wait-200", title: "a request of 200 bytes beside four downloads", load: smallRequests(200)},
 	{name: "wait-up", title: "a request beside four uploads", load: sparse(uploads(4)), tail: true, windows: 2},
 	{name: "busy-down", title: "a once busy connection beside four downloads", load: onceBusy(downloads(4))},
 	{name: "busy-up", title: "a once busy connection beside four uploads", load: onceBusy(uploads(4))},
@@ -107,6 +115,12 @@ func uploads(flows int) side.Load   { return side.Load{Flows: flows, Upload: tru
 func sparse(beside side.Load) side.Load {
 	beside.Requests = side.Sparse
 	return beside
+}
+
+func smallRequests(bytes int) side.Load {
+	load := sparse(downloads(4))
+	load.RequestBytes = bytes
+	return load
 }
 
 func onceBusy(beside side.Load) side.Load {

@@ -1,6 +1,7 @@
 package side
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"net/rpc"
@@ -40,6 +41,8 @@ type Load struct {
 	Requests Requests
 	Timeout  time.Duration // of a request or a connect
 
+	// RequestBytes is the size of a request on an open connection; 0: requestBytes.
+	RequestBytes int
 	// AwaitClose lets the server close each new connection first, so that the client's port is free again at once.
 	AwaitClose bool
 }
@@ -218,7 +221,8 @@ func (c *Client) startFlows() error {
 }
 
 func (c *Client) timeRequests(s socket, window time.Duration) (times []float64, err error) {
-	message := make([]byte, requestBytes) // without garbage collection, each new one would cost page faults
+	// Without garbage collection, each new message would cost page faults.
+	message := make([]byte, cmp.Or(c.load.RequestBytes, requestBytes))
 	for end := time.Now().Add(window); len(times) == 0 || time.Now().Before(end); {
 		begin := time.Now()
 		if c.load.Requests == NewConnections {

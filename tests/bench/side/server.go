@@ -141,7 +141,13 @@ func (v *Server) downloadLocked(s socket) func() error {
 // echoer returns the step of a flow that answers requests.
 func echoer(s socket, port service) func() error {
 	message := make([]byte, requestBytes)
-	step := func() error { return answer(s, message) }
+	step := func() error {
+		n, err := s.Read(message) // a request may be shorter
+		if err == nil {
+			_, err = s.Write(message[:n])
+		}
+		return err
+	}
 	return withPrelude(step, func() error { return keepBusy(s, port == downloadEchoService, port == uploadEchoService) })
 }
 
