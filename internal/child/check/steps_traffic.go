@@ -19,8 +19,8 @@ import (
 const (
 	smallBytes = 100
 	roundTrips = 51
-	// floodPackets is several times as much as the queues of the TUN and the shim hold.
-	floodPackets = 10_000
+	// floodPackets is twice as much as the window and the queues of the TUN and the shim hold.
+	floodPackets = 22_000
 )
 
 // exchange sends a little UDP and TCP to the child and back, in each family.

@@ -86,7 +86,7 @@ var bugs = []bug{
 	{
 		// The scheduler decides whether the backlog or the TUN's queue overflows. Both first give a long backlog.
 		name: "a long backlog ends the shim", step: "back-pressure", words: "replaced", onKerf: true,
-		at: inBacklog, code: "if len(p.bytes)/100 == 5 && f.bytes > backlogBytes/4 { plantedExit() }",
+		at: inBacklog, code: "if len(p.bytes)/100 == 5 && f.bytes > 256*len(p.bytes) { plantedExit() }",
 	},
 	{
 		name: "the shim checks no IPv4 source", step: "forged-source", words: "source 172.",
