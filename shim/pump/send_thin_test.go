@@ -92,3 +92,16 @@ func TestBulkNeverWaitsForAReportThatIsNotDue(t *testing.T) {
 	}
 	equal(t, "frames without a thin flow", b.sendAll(), 17)
 }
+
+// Otherwise the handshake of each download would slow its first 16 MiB.
+func TestOnlyAThinFlowBesideBulkShortensTheWindow(t *testing.T) {
+	quarter := int(wire.StreamWindow.Bytes) / 4
+	for underWay, want := range map[int]bool{quarter: false, quarter + 1: true} {
+		q, kernel := newTun(t, false)
+		b := newSession(config(), q, Connection{Conn: discard{}}).sender
+		b.s.credit.spend(underWay, 1)
+		put(t, kernel, false, bareTCP(2, flagSYN|flagACK))
+		b.nextBatch()
+		equal(t, "a thin flow is active", b.backlog.hasThinFlow(), want)
+	}
+}
