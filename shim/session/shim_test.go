@@ -70,7 +70,8 @@ func TestEachEndConfiguresItsPump(t *testing.T) {
 		"child without IPv6": {offer: dual, noIPv6: "off", reason: "off"},
 	} {
 		runBubble(t, name, func(t *testing.T) {
-			ack := pump.Ack{VnetHdr: true, Offloads: 1, Lanes: 1, Windows: []pump.Window{{Bytes: 256 << 10, Messages: 1024}}, NoIPv6: tt.noIPv6}
+			windows := []pump.Window{{Bytes: 256 << 10, Messages: 1024}}
+			ack := pump.Ack{VnetHdr: true, Offloads: 1, Lanes: 1, Windows: windows, NoIPv6: tt.noIPv6}
 			a, c := pipeAgent(t, func(s *Server, r *recorder) { s.Handler = answering{r, ack} })
 			ours, err := c.Open(t.Context(), tt.offer)
 			must(t, err)

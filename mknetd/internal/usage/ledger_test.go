@@ -82,7 +82,8 @@ func TestLedgerGoesOnFromSavedTotals(t *testing.T) {
 // The last release has left the backlog's drops in Taken, and their sums in the bytes after ShimDrops.
 func TestPinnedLedgerWithDropsOfABacklog(t *testing.T) {
 	const backlogAt = 176
-	old := ledger{At: 1, Device: 3, Received: count{Bytes: 300}, Taken: count{Bytes: 1000}, DeviceCount: count{Bytes: 1000}}
+	taken := count{Bytes: 1000}
+	old := ledger{At: 1, Device: 3, Received: count{Bytes: 300}, Taken: taken, DeviceCount: taken}
 	pinned, err := binary.Append(nil, binary.NativeEndian, old)
 	netlab.Must(t, err)
 	for i, value := range []uint64{7, 7, 700, 700} {
