@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"mknet/internal/sandbox/fspath"
+	"mknet/internal/sandbox/gitguard"
 	"mknet/internal/sandbox/plan"
 )
 
@@ -32,15 +33,19 @@ func (c Command) Withholds(given string) (path string, isSocket bool) {
 	return path, false
 }
 
-// HiddenRepositoryAt returns the other project that holds a path, if that is hidden as a whole.
-func (c Command) HiddenRepositoryAt(path string) string {
-	path = fspath.Resolved(path)
-	for _, r := range c.Strict.Hidden {
-		if r.IsNearby && !r.OnlyFile && fspath.Within(path, r.Path) && !fspath.WithinAny(path, c.Strict.Revealed) {
-			return r.Path
-		}
+// HiddenDataAt returns the repository, folder or file to show, if a path lies in users' data that the command was not
+// given.
+func (c Command) HiddenDataAt(path string) string {
+	path = fspath.Nearest(fspath.Resolved(path))
+	data := c.Strict.dataAt(path)
+	ways := []string{c.Strict.WorkingDir, fspath.Resolved(c.Env.Get("HOME"))}
+	if data == "" || fspath.HoldsAny(path, ways) || fspath.WithinAny(path, c.Strict.HiddenPaths()) {
+		return ""
 	}
-	return ""
+	if trees := gitguard.TreesAround(c.Env.Get("HOME"), path); len(trees) > 0 && fspath.Within(trees[0], data) {
+		return trees[0]
+	}
+	return path
 }
 
 // isSensitive reports whether a writable path would show a hidden file, or let the command plant a program.

@@ -80,7 +80,8 @@ func (f *files) protectFolders(home string) {
 		needsLayer := slices.ContainsFunc(f.mounts, func(r *row) bool {
 			return r.By == plan.CopyBack && fspath.Within(r.Path, path)
 		})
-		if plan.IsFolder(home, path) && e.Type() != os.ModeSymlink && !needsLayer {
+		getsCover := slices.ContainsFunc(f.guards, func(r *row) bool { return r.IsData && r.Path == path && r.Shown == nil })
+		if plan.IsFolder(home, path) && e.Type() != os.ModeSymlink && !needsLayer && !getsCover {
 			_ = protect(path) // the user may just have removed it
 		}
 	}

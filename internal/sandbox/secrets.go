@@ -16,11 +16,12 @@ import (
 	"mknet/internal/sandbox/secrets"
 )
 
-// Reveal lets the command read a path with all secrets in it, but not change it. Call it before HideSecrets.
+// Reveal lets the command read a path, but not change it. The secrets below a folder of users' data stay hidden. Call it
+// before HideSecrets.
 func (s *Strict) Reveal(path string) error {
 	target := fspath.Resolved(path)
-	if _, err := os.Stat(path); err != nil {
-		return err
+	if _, err := statOf(target); err != nil {
+		return &os.PathError{Op: "stat", Path: path, Err: err}
 	}
 	if isOfSystem(target) {
 		return fmt.Errorf("%q: name a file or a directory with secrets", path)
@@ -56,21 +57,25 @@ func (s *Strict) redact(path, text string) string {
 	return secrets.Redacted(text)
 }
 
-// HideSecrets adds the usual places of secrets to Strict.Hidden, also the missing ones. It takes the secrets out of the
-// variables, except those of allowed. It does not hide a whole repository into which a path of needed leads.
-func (c *Command) HideSecrets(allowed, needed []string) error {
+// HideSecrets adds users' data that the command was not given to Strict.Hidden, and the usual places of secrets, also
+// the missing ones. It takes the secrets out of the variables, except those of allowed. options start a child.
+func (c *Command) HideSecrets(allowed, options []string) error {
 	s := c.Strict
 	s.Redacts = true
 	named := s.HiddenPaths()
 	for _, path := range secrets.Beside(c.Env.Get("HOME")) {
 		s.show(path, named)
 	}
-	known := secrets.Known{}
-	rows, err := c.findSecrets(c.findNeighbours(needed), known)
+	g := c.findGiven(allowed, options)
+	s.Hidden = append(s.Hidden, g.hiddenRows(slices.Concat(g.searched, g.shown))...)
+	g.searched = slices.DeleteFunc(g.searched, func(path string) bool { return fspath.WithinAny(path, named) })
+	rows, err := c.findSecrets(g)
 	if err != nil {
 		return err
 	}
-	opened := slices.Clone(s.Revealed) // the user wants to show these, with all secrets in them
+	opened := slices.DeleteFunc(slices.Clone(s.Revealed), func(path string) bool { // with all secrets in them
+		return g.isData(path) && !fspath.WithinAny(path, g.own) && describe(path, c.User.Uid).Type == plan.Directory
+	})
 	for _, r := range rows {
 		path := fspath.Resolved(r.Path)
 		if slices.Contains(s.Named, path) {
@@ -83,34 +88,26 @@ func (c *Command) HideSecrets(allowed, needed []string) error {
 			return err
 		}
 	}
-	c.markPublic(known)
-	c.Env, s.Variables = known.Without(c.Env, allowed)
+	c.Env, s.Variables = c.judgeFiles().Without(c.Env, allowed)
 	return nil
 }
 
-// findSecrets returns the rows of package secrets, and those of other repositories. It adds the templates to known.
-func (c *Command) findSecrets(near neighbours, known secrets.Known) (rows []plan.Row, _ error) {
+// findSecrets searches all that the command was given, and returns the rows of package secrets.
+func (c *Command) findSecrets(g *given) (rows []plan.Row, _ error) {
 	s := c.Strict
-	search := secrets.Search{WorkingDir: s.WorkingDir, Known: known}
+	roots := slices.Compact(slices.Sorted(slices.Values(append(s.Named[:1:1], g.own...))))
+	search := secrets.Search{WorkingDir: s.WorkingDir, Roots: roots}
 	err := c.asUserAside(func() {
-		for _, dir := range slices.Compact(slices.Sorted(slices.Values(append(near.own, s.WorkingDir)))) {
-			search.Add(dir, true)
+		for _, path := range slices.Concat(roots, g.searched) {
+			search.AddTree(path)
 		}
-		for _, dir := range slices.Concat(fspath.Upwards(s.WorkingDir)[1:], s.Named[1:], near.searched) {
-			search.Add(dir, false)
+		for _, path := range g.files {
+			search.AddFile(path)
 		}
 	})
 	// Root looks for these, because the user may not reach the project by its whole path.
-	job := gitguard.Job{Env: c.Env, Writable: s.Writable}
-	configs := gitguard.ConfigFiles(job, slices.Concat(search.Trees, near.searched, near.tools))
+	configs := gitguard.ConfigFiles(gitguard.Job{Env: c.Env, Writable: s.Writable}, append(search.Trees, g.tools...))
 	err = errors.Join(err, c.asUserAside(func() { rows = search.Rows(c.Env, configs) }))
-	for _, dir := range near.hidden {
-		rows = append(rows, plan.Row{Path: dir, Kind: plan.Hidden, By: plan.Cover, Preset: true, IsClosed: true})
-	}
-	others := slices.Concat(near.hidden, near.searched)
-	for i, r := range rows {
-		rows[i].IsNearby = fspath.WithinAny(r.Path, others)
-	}
 	return rows, err
 }
 
@@ -125,11 +122,11 @@ func (c *Command) asUserAside(do func()) error {
 func (s *Strict) hideSecret(r plan.Row, named []string) error {
 	name := r.Path
 	resolution, err := fspath.Resolve(name)
-	if errors.Is(err, unix.EACCES) && !fspath.WithinAny(resolution.End, s.HiddenPaths()) {
+	if errors.Is(err, unix.EACCES) && !fspath.WithinAny(resolution.End, s.HiddenPaths()) && s.dataAt(resolution.End) == "" {
 		return err
 	}
 	r.Path = resolution.End
-	if err != nil || isOfSystem(r.Path) || r.IsNearby && fspath.WithinAny(r.Path, named) {
+	if err != nil || isOfSystem(r.Path) {
 		return nil
 	}
 	if r.Text != "" && !r.IsOfGit { // a job can make a repository include any file
@@ -139,30 +136,48 @@ func (s *Strict) hideSecret(r plan.Row, named []string) error {
 	return nil
 }
 
-// markPublic finds the usual places that are empty, or that lie in a project and have only plain or known settings. It
-// adds the committed ones to known.
-func (c *Command) markPublic(known secrets.Known) {
+// judgeFiles marks the usual places that are empty as public, and gives each file of a project its verdict. It returns
+// the committed lines of these files.
+func (c *Command) judgeFiles() secrets.Known {
 	s := c.Strict
-	isPublic := func(r plan.Row) bool {
-		text, isWhole := fspath.ReadPlain(unix.AT_FDCWD, fspath.Resolved(r.Path))
-		return isWhole && known.IsPublic(r, text)
+	known := secrets.Known{}
+	judge := func(r plan.Row) secrets.Verdict {
+		path := fspath.Resolved(r.Path)
+		if !r.OnlyFile && !s.CanWrite(r.Path) && !fspath.IsEmpty(path) {
+			return secrets.Secret
+		}
+		if text, isWhole := fspath.ReadPlain(unix.AT_FDCWD, path); isWhole || fspath.IsEmpty(path) {
+			return known.Judge(r, text)
+		}
+		return secrets.Secret
 	}
-	isInProject := func(r plan.Row) bool { return r.OnlyFile || s.CanWrite(r.Path) }
-	var doubtful []string
+	isJudged := func(r plan.Row) bool { return r.Preset && !r.IsPublic && s.dataAt(r.Path) == "" && !r.IsData }
+	var unknown []string
 	for _, r := range s.Hidden {
-		if r.Preset && !r.IsPublic && isSecret(r) && isInProject(r) && !isPublic(r) {
-			doubtful = append(doubtful, r.Path)
+		if (r.OnlyFile || s.CanWrite(r.Path)) && isJudged(r) && isSecret(r) && judge(r) != secrets.Public {
+			unknown = append(unknown, r.Path)
 		}
 	}
-	for _, text := range gitguard.Committed(gitguard.Job{Env: c.Env, User: &c.User}, doubtful) {
+	for _, text := range gitguard.Committed(gitguard.Job{Env: c.Env, User: &c.User}, unknown) {
 		known.Add(text)
 	}
 	for i, r := range s.Hidden {
-		if r.Preset && !r.IsPublic && (fspath.IsEmpty(fspath.Resolved(r.Path)) || isInProject(r) && isPublic(r)) {
+		if !isJudged(r) {
+			continue
+		}
+		switch judge(r) {
+		case secrets.Public:
 			s.Hidden[i].IsPublic = true
 			s.Hidden[i].Text = "" // git would take a redacted copy for a change
+		case secrets.Doubtful:
+			s.Hidden[i].IsDoubtful = true
+		case secrets.Secret:
 		}
 	}
+	s.Hidden = slices.DeleteFunc(s.Hidden, func(r plan.Row) bool {
+		return r.IsPublic && r.OnlyFile && !secrets.IsWatched(r.Path)
+	})
+	return known
 }
 
 // show keeps a file visible in a hidden directory, unless that is one of named.

@@ -40,7 +40,7 @@ func (f *files) showModules() error {
 	m := &f.command.VMM.Modules
 	source := fspath.Resolved(m.Dir)
 	hides := func(r plan.Row) bool {
-		return r.Kind == plan.Hidden && (fspath.Within(source, r.Path) || fspath.Within(r.Path, source))
+		return r.Kind == plan.Hidden && !r.IsData && (fspath.Within(source, r.Path) || fspath.Within(r.Path, source))
 	}
 	if slices.ContainsFunc(f.facts.Wanted, hides) {
 		return errors.New("they are hidden")

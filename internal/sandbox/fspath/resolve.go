@@ -92,7 +92,7 @@ func walk(root, path string) (Resolution, error) {
 
 // Resolved follows the symbolic links in a path, as far as it exists.
 func Resolved(path string) string {
-	if filepath.IsAbs(path) && !strings.Contains(path, "..") && hasNoLink(path) {
+	if IsResolved(path) {
 		return filepath.Clean(path)
 	}
 	if resolution, err := Resolve(path); err == nil && path != "" {
@@ -101,8 +101,12 @@ func Resolved(path string) string {
 	return path
 }
 
-// hasNoLink checks a whole path in one system call, where Resolve needs one for each step.
-func hasNoLink(path string) bool {
+// IsResolved reports whether a path is absolute and has no symbolic link. It needs one system call, where Resolve
+// needs one for each step.
+func IsResolved(path string) bool {
+	if !filepath.IsAbs(path) || strings.Contains(path, "..") {
+		return false
+	}
 	how := unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_NO_SYMLINKS}
 	fd, err := unix.Openat2(unix.AT_FDCWD, path, &how)
 	if err != nil {

@@ -16,6 +16,7 @@ type gitConfig struct {
 	hooks     []string // core.hooksPath
 	workTrees []string // core.worktree
 	remotes   []string // the URLs
+	others    []string // the files of ignore rules, attributes and templates
 }
 
 // maxGitConfigs bounds a circle of includes through symbolic links.
@@ -38,6 +39,8 @@ func (c *gitConfig) read(home, path, text string) {
 		switch line.Section + "." + line.Key {
 		case "core.hookspath":
 			c.hooks = append(c.hooks, value)
+		case "core.excludesfile", "core.attributesfile", "commit.template", "init.templatedir":
+			c.others = append(c.others, value)
 		case "core.worktree":
 			c.workTrees = append(c.workTrees, value)
 		case "remote.url", "remote.pushurl", "submodule.url":

@@ -40,6 +40,9 @@ func IsInGitDir(path string) bool {
 	return strings.Contains(path, ".git/") || isBare(filepath.Dir(path))
 }
 
+// IsNamed reports whether --allow-write names the repository that has a file in its Git directory.
+func IsNamed(job Job, path string) bool { return newSearch(job).isNamed(filepath.Dir(path)) }
+
 // ConfigFiles returns the configurations of the job's repositories and of those at dirs, with their includes.
 func ConfigFiles(job Job, dirs []string) (paths []string) {
 	s := newSearch(job)
@@ -63,7 +66,7 @@ func Needs(job Job, tree string) []string {
 		config.read(home, modules, strings.Join(Committed(job, []string{modules}), ""))
 	}
 	paths := append(config.files, common)
-	for _, name := range slices.Concat(config.hooks, config.remotes) {
+	for _, name := range slices.Concat(config.hooks, config.remotes, config.others) {
 		paths = append(paths, gitPath(home, tree, name), gitPath(home, tree, name)+".git")
 	}
 	for line := range strings.Lines(fspath.ReadSmall(common + "/objects/info/alternates")) {

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -128,7 +129,8 @@ func (p *planner) addWritable() error {
 		file := p.facts.Files[path]
 		isPlain := file.Type == Regular && file.IsUsers && !file.Refuses && !slices.Contains(p.facts.Mounts, path)
 		isCovered := slices.ContainsFunc(p.facts.Wanted, func(other Row) bool {
-			return other.Kind == Hidden && other.Path != path && fspath.Within(path, other.Path)
+			dir := filepath.Dir(path)
+			return other.Kind == Hidden && fspath.Within(dir, other.Path) && !fspath.WithinAny(dir, other.Shown)
 		})
 		switch {
 		case file.Type == Missing && area.By != Overlay:

@@ -57,7 +57,7 @@ type Row struct {
 	LinkTo    string   // for Link
 	InPlace   bool     // for Copy: programs do not replace the file by a rename
 	Shown     []string // for Cover, the paths below it that stay visible
-	Text      string   // for Hidden and Copy, the file without its secrets; may be empty
+	Text      string   // for Hidden, the file without its secrets; may be empty
 	MayVanish bool     // for Guard and Warn: a removal is no change
 	Danger    string   // for Rename, what a new file could do
 
@@ -66,9 +66,12 @@ type Row struct {
 	IsClosed bool // for Hidden: a preset that must fail with EACCES, because a tool would go on without a missing one
 	OnlyFile bool // for Hidden: a directory with this name is no secret
 	IsOfGit  bool // for Hidden: the configuration of a repository names this path
-	IsNearby bool // for Hidden: it is another project, or lies in one
+	IsData   bool // for Hidden: users' data that the command was not given; Shown has the given parts
 	IsStore  bool // for Hidden: Path is a place of the commands' saved changes, which can appear at any time
 	IsLink   bool // for Hidden: Path is a symbolic link to a hidden path, and is a secret once a file replaces it
+
+	IsSettings bool // for Hidden: a file such as .env, whose values are judged one by one
+	IsDoubtful bool // for Hidden: it may have no secret, so it stops no start
 }
 
 // Plan has the rows in the order in which they are applied.

@@ -1,70 +1,132 @@
 package secrets
 
 import (
-	"cmp"
+	"io/fs"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"mknet/internal/sandbox/fspath"
+	"mknet/internal/sandbox/plan"
 	"mknet/internal/text/lazyre"
 )
 
 var (
-	envFile     = lazyre.New(`^#?\.env(\..+|[~#])?$`) // with an editor's copies
-	envTemplate = lazyre.New(`\.(example|sample|template|dist|defaults|schema)\b`)
-	// projectSettings are redacted like the settings in the home, and so are the files *.env.
-	projectSettings = []string{".npmrc", ".yarnrc.yml", ".pypirc", ".envrc"}
-	// downloads have other people's packages. Their fixtures would stop each start. Only the name counts, because a
-	// job could plant a marker such as CACHEDIR.TAG.
-	downloads = []string{"node_modules", "vendor", "site-packages"}
+	// settingsFile also matches an editor's copies.
+	settingsFile = lazyre.New(`^#?\.env(rc)?([-._].+|[~#])?$|\.(env|tfvars)(\.(json|local|bak|swp)|~)?$`)
+	template     = lazyre.New(`(^|[-._])(example|sample|template|dist|defaults|schema)\b`)
+	// toolSettings are redacted like the settings in the home, because their tools ignore a file that is closed.
+	toolSettings = []string{".npmrc", ".yarnrc.yml", ".pypirc", "go.env"}
+	// secretEnds end the names of files that are secrets as a whole.
+	secretEnds = []string{".tfstate", ".tfstate.backup", ".netrc", ".p12", ".pfx", ".jks", ".keystore"}
+	// keyEnds end the names of files that may be private keys.
+	keyEnds    = []string{".pem", ".key", ".p8", ".ppk", ".asc", "_rsa", "_dsa", "_ecdsa", "_ed25519"}
+	privateKey = lazyre.New(`-----BEGIN [A-Z ]*PRIVATE KEY|^PuTTY-User-Key-File|AGE-SECRET-KEY-1`)
 )
+
+// downloads has the names of the directories that a package manager fills, with patterns for its own files there.
+// Other people's fixtures would stop each start. A marker alone does not count, because a job can plant one anywhere.
+var downloads = map[string][]string{
+	".git": {"HEAD"},
+	"node_modules": {
+		".package-lock.json", ".modules.yaml", ".yarn-integrity", ".yarn-state.yml", "../bun.lock*", "npm/package.json",
+	},
+	"vendor":        {"modules.txt", "composer/installed.json", "*/.cargo-checksum.json"},
+	"site-packages": {"*.dist-info/RECORD"},
+	"mod":           {"cache/download"},          // Go
+	"go-build":      {"trim.txt"},                // Go
+	"registry":      {"cache/index.crates.io-*"}, // cargo
+	"gems":          {"../specifications/*.gemspec"},
+	"pkgs":          {"urls.txt"},                 // conda
+	"Cellar":        {"*/*/INSTALL_RECEIPT.json"}, // Homebrew
+	"modules":       {"../../.terraform/modules/modules.json"},
+}
 
 // Search collects the files of projects that can have secrets. Use it with the user's rights.
 type Search struct {
 	WorkingDir string
-	Trees      []string // the directories that have an entry .git
-	Known      Known    // gets the templates of the directories that are searched deeply
+	Roots      []string // each of these gets its own search, even in a download
+	Trees      []string // the directories that may be repositories
 
-	envFiles, settings []string
+	found []plan.Row
 }
 
-// Add looks into a directory. If isDeep, it looks into all below it too, apart from the working directory.
-func (s *Search) Add(dir string, isDeep bool) {
-	for _, e := range fspath.Entries(s.short(dir)) {
+// AddTree looks at a file, or into a directory at any depth.
+func (s *Search) AddTree(path string) {
+	if isDownload(path) && !slices.Contains(s.Roots, path) {
+		return
+	}
+	entries := fspath.Entries(path)
+	if entries == nil {
+		entries = fspath.Entries(s.reachable(path))
+		s.AddFile(path)
+	}
+	for _, e := range entries {
 		name := e.Name()
-		switch {
-		case name == ".git":
-			s.Trees = append(s.Trees, dir)
-		case e.IsDir():
-			if path := filepath.Join(dir, name); isDeep && !isDownload(name) && path != s.WorkingDir {
-				s.Add(path, true)
-			}
-		case slices.Contains(projectSettings, name) || name != ".env" && strings.HasSuffix(name, ".env"):
-			s.settings = append(s.settings, s.short(filepath.Join(dir, name)))
-		case !strings.Contains(name, ".env"): // spares most names the patterns
-		case envTemplate.MatchString(name):
-			if isDeep { // a planted link would make a secret pass for a template
-				text, _ := fspath.ReadPlain(unix.AT_FDCWD, s.short(filepath.Join(dir, name)))
-				s.Known.Add(text)
-			}
-		case envFile.MatchString(name):
-			s.envFiles = append(s.envFiles, s.short(filepath.Join(dir, name)))
+		if name == ".git" || name == "HEAD" {
+			s.Trees = append(s.Trees, path)
+		}
+		if !e.IsDir() {
+			s.addFile(path, name)
+		} else if dir := filepath.Join(path, name); !slices.Contains(s.Roots, dir) {
+			s.AddTree(dir)
 		}
 	}
 }
 
-// short returns a path from the working directory if it lies there. The user may not reach that by its whole path.
-func (s *Search) short(path string) string {
-	if fspath.Within(path, s.WorkingDir) {
-		return cmp.Or(strings.TrimPrefix(path[len(s.WorkingDir):], "/"), ".")
+// AddFile looks at one file.
+func (s *Search) AddFile(path string) { s.addFile(filepath.Split(path)) }
+
+func (s *Search) addFile(dir, name string) {
+	row := func() plan.Row { return projectRow(s.reachable(filepath.Join(dir, name))) }
+	maySetValues := strings.Contains(name, ".env") || strings.Contains(name, ".tfvars") // spares most names the patterns
+	switch {
+	case slices.Contains(toolSettings, name):
+		s.found = append(s.found, ifSecret(row())...)
+	case maySetValues && (settingsFile.MatchString(name) || template.MatchString(name)):
+		settings := row()
+		settings.IsSettings = true
+		settings.IsDoubtful = template.MatchString(name) // its secrets are most likely made up
+		s.found = append(s.found, settings)
+	case hasEnd(name, secretEnds) || mayBeKey(name) && isKey(row().Path):
+		s.found = append(s.found, row())
+	}
+}
+
+func hasEnd(name string, ends []string) bool {
+	return slices.ContainsFunc(ends, func(end string) bool { return strings.HasSuffix(name, end) })
+}
+
+// mayBeKey selects the files that are worth a read.
+func mayBeKey(name string) bool {
+	isData := slices.Contains([]string{"", ".txt", ".json", ".bak"}, filepath.Ext(name))
+	hasHint := isData && (strings.HasPrefix(name, "id_") || strings.Contains(strings.ToLower(name), "key"))
+	return hasHint || hasEnd(name, keyEnds)
+}
+
+// isKey reports whether a file is a private key. A file such as Rails' master.key has no header.
+func isKey(path string) bool {
+	text, isWhole := fspath.ReadWhole(path)
+	isBare := strings.HasSuffix(path, ".key") && !strings.Contains(text, "-----BEGIN ")
+	return isWhole && (isBare || privateKey.MatchString(text))
+}
+
+// reachable returns a path from the working directory if the user cannot follow the absolute one, as below /root.
+func (s *Search) reachable(path string) string {
+	if _, err := os.Lstat(path); os.IsPermission(err) {
+		path, _ = filepath.Rel(s.WorkingDir, path) // both are absolute
 	}
 	return path
 }
 
-// isDownload also knows the caches of Go and cargo.
-func isDownload(name string) bool {
-	return slices.Contains(downloads, name) || strings.Contains(name, "@v") || strings.HasPrefix(name, "index.crates.io")
+func isDownload(dir string) bool {
+	return slices.ContainsFunc(downloads[filepath.Base(dir)], func(marker string) bool {
+		base := dir
+		for strings.HasPrefix(marker, "../") {
+			base, marker = filepath.Dir(base), marker[len("../"):]
+		}
+		found, _ := fs.Glob(os.DirFS(base), marker) // the patterns are valid
+		return len(found) > 0
+	})
 }

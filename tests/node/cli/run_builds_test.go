@@ -40,7 +40,8 @@ var builds = map[string]string{
 		npm install --no-audit $SITE/dep.tgz; npm run build`,
 	"pip": `python3 -m venv --without-pip env; PYTHONPATH=$(echo /usr/share/python-wheels/pip-*) \
 		env/bin/python -m pip install --no-index $SITE/dep-1-py3-none-any.whl; env/bin/python -m dep`,
-	"go": `export PATH=~/sdk/bin:$PATH GOPROXY=$SITE GOSUMDB=off; go mod init app; echo 'package app; import _ "example.com/dep"' > app.go
+	"a virtual environment": `python -m dep`,
+	"go": `export GOPROXY=$SITE GOSUMDB=off; go mod init app; echo 'package app; import _ "example.com/dep"' > app.go
 		go get example.com/dep@v1.0.0; go build; echo built`,
 	"cargo": `cargo init -q --name app; echo "dep = {git = '$SITE/dep.git'}" >> Cargo.toml
 		echo 'fn main() { println!("{}", dep::WORD) }' > src/main.rs; CARGO_NET_GIT_FETCH_WITH_CLI=true cargo run -q`,
@@ -68,7 +69,8 @@ func TestBuildsInStrictMode(t *testing.T) {
 	suite.Slow(t)
 	sdk := netlab.Run(t, "go", "env", "GOROOT")
 	d := newDesk(t)
-	d.do(t, "mkdir sdk; "+publishPackages)
+	d.do(t, "mkdir sdk; "+publishPackages+`
+		python3 -m venv --without-pip ~/venvs/shop; cp dep.py ~/venvs/shop/lib/*/site-packages`)
 	netlab.Run(t, "mount", "--bind", "-o", "ro", sdk, d.home+"/sdk") // the user's own Go
 	t.Cleanup(func() { netlab.Must(t, unix.Unmount(d.home+"/sdk", unix.MNT_DETACH)) })
 	l := d.listenOutside(t, 80)
@@ -81,7 +83,8 @@ func TestBuildsInStrictMode(t *testing.T) {
 	buildAll := func(t *testing.T) {
 		for tool, script := range tools {
 			t.Run(tool, func(t *testing.T) {
-				const run = `cd $(mktemp -d -p .); SITE=http://a.example.com mknetd run --strict --allow a.example.com:80 sh -ec "$0"`
+				const run = `. venvs/shop/bin/activate; PATH=~/sdk/bin:$PATH; cd $(mktemp -d -p .)
+					SITE=http://a.example.com mknetd run --strict --allow a.example.com:80 sh -ec "$0"`
 				out, complaints := wantStatus(t, d.shell(t, "-c", run, script), 0)
 				t.Log(complaints) // Chromium ends with 0 also if it fails
 				netlab.Contains(t, out, "built\n")

@@ -68,9 +68,12 @@ func TestRunOnADesktopWithTools(t *testing.T) {
 // TestRunInOrdinaryProjects has the cases in which run must tell secrets from settings, and give advice.
 func TestRunInOrdinaryProjects(t *testing.T) {
 	d := newDesk(t)
-	t.Run("strict plain values", d.testPlainValues)
+	t.Run("strict settings files", d.testSettingsFiles)
 	t.Run("strict generated projects", d.testGeneratedProjects)
+	t.Run("strict generated neighbours", d.testGeneratedNeighbours)
 	t.Run("strict other repositories", d.testOtherRepositories)
+	t.Run("strict given folders", d.testGivenFolders)
+	t.Run("strict places outside the home", d.testPlacesOutsideTheHome)
 	t.Run("strict shown secrets", d.testShownSecrets)
 	t.Run("strict pasted advice", d.testPastedAdvice)
 	t.Run("strict whole work trees", d.testWholeWorkTrees)

@@ -31,6 +31,8 @@ same() { state | diff $top/outside - >&2; }
 func (d desk) testPastedAdvice(t *testing.T) {
 	const (
 		again   = "job; job $(flags)"
+		reads   = `job; job $(grep -o -- '--show-secrets=/[^ ]*[^ .]' $said)`
+		named   = `job; job --show-secrets=$(sed -n 's/.*command: \(.*\)\. To pass one.*/\1/p' $said)`
 		commits = "echo three > f; git commit -qam three"
 		secret  = "echo .env > .gitignore; git add .; git commit -qm ignore; echo API_KEY=SECRET > .env; "
 		edited  = "echo A=1 > web/.env; git add .; git commit -qm env; echo API_KEY=SECRET >> web/.env; "
@@ -52,16 +54,15 @@ func (d desk) testPastedAdvice(t *testing.T) {
 		{"a folder", "mkdir ~/archive", "mv a ../archive/", again, "1 0"},
 		{"a new file in the home", "", "cp a ~/report", again, "125 0"},
 		{"the saved files", "", "cp -r web ~/report", `job; eval "$(grep -o 'cp -ai.*' $said)"`, "125"},
-		{"another repository", "git clone -q . ~/lib", "cp ../lib/a b", again, "1 0"},
+		{"another repository", "git clone -q . ~/lib", "cp ../lib/a b", reads, "1 0"},
+		{"a folder without git", "mkdir -p ~/x/y; cp a ~/x/y", "cp ../x/y/a b", reads, "1 0"},
+		{"a doubtful file", "echo MODE=dark > .env", "cp .env b", named, "1 0"},
 		{"a socket", "", `perl -MIO::Socket::UNIX -e "IO::Socket::UNIX->new(shift) or exit 1" ` + d.home + "/pasted/service", again, "1 0"},
 		{
 			"a variable", "export GH_TOKEN=SECRET", "printenv GH_TOKEN > b",
 			"job; says GH_TOKEN; job --allow-env GH_TOKEN", "1 0",
 		},
-		{
-			"a hidden file", "echo SECRET > ~/.netrc", "cp ~/.netrc b",
-			`job; job --show-secrets=$(sed -n 's/.*command: \(.*\)\. To let it read one.*/\1/p' $said)`, "1 0",
-		},
+		{"a hidden file", "echo SECRET > ~/.netrc", "cp ~/.netrc b", named, "1 0"},
 		{"a moved secret", secret + "cd web", commits, "with='--allow-write .git'; job; paste mkdir; job", "125 0"},
 		{"a shown secret", secret, "cp .env b; git add -A", "job --allow-write .git; paste mknetd", "125"},
 		{"a secret in a tracked file", edited, "git stash -q", "job --allow-write .git; ! grep ' mv ' $said || false; paste mknetd", "125"},
@@ -84,7 +85,10 @@ func (d desk) testPastedAdvice(t *testing.T) {
 
 // testWholeWorkTrees lets git switch a branch where it may be unable to write some files.
 func (d desk) testWholeWorkTrees(t *testing.T) {
-	const half = "; says 'only a part of a work tree'"
+	const (
+		half       = "; says 'only a part of a work tree'"
+		tracksList = withFeature + "echo a.example.com > list; git add .; git commit -qm list; "
+	)
 	d.tell(t, []story{
 		{"each name of the repository", withFeature + `cd web; for name in .git ./.git/ ../.git ../.git/config; do
 			strict --allow-write .git --allow-write $name git switch -q feature; git status -s; git switch -q main; done
@@ -96,5 +100,13 @@ func (d desk) testWholeWorkTrees(t *testing.T) {
 		{"a shown directory", withFeature + "strict --allow-write .git --show-secrets=web git switch -q feature" + half, "125"},
 		{"a tracked list", `echo a.example.com > list; git add .; git commit -qm a; git switch -qc b; echo b.example.com > list
 			git commit -qam b; strict --allow-write .git -f list git switch -q main` + half, "125"},
+		{"a refused deletion", tracksList + "strict --allow-write .git -f list git switch -q feature" + half, "125"},
+		{"one in a revert", tracksList + "strict --allow-write .git -f list git revert -n @" + half, "125"},
+		{"one in git rm", tracksList + "strict --allow-write .git -f list git rm -q a list" + half, "125"},
+		{"one in a shown directory", withFeature + "strict --allow-write .git --show-secrets=web git rm -qr ." + half, "125"},
+		{"one in another work tree", `git worktree add -q ~/t; git branch old; cd ~/t; cp a b; git add b; git commit -qm b
+			cd ../project; strict --allow-write .git git -C ~/t switch -q old` + half, "125"},
+		{"deletions that work", tracksList + `strict --allow-write .git -f list sh -ec 'git rm -q a; git commit -qm a; git gc -q
+			git rm -q --cached list'; silent`, "0"},
 	})
 }

@@ -60,7 +60,7 @@ func (d desk) testLinkedSecrets(t *testing.T) {
 		{"behind a public name", key + "ln ~/.ssh/id ~/.ssh/id.pub; strict" + read, "125"},
 		{"a link that is out of reach", key + "sudo mkdir -m 700 ~/b/root; sudo ln ~/.ssh/id ~/b/root; " +
 			"strict true; paste cp; strict grep -rs SECRET ~/.ssh; cat ~/.ssh/*", "125 2 SECRET"},
-		{"among secrets", key + "ln ~/.ssh/id ~/.netrc; strict" + read + "! says link", "1"},
+		{"among secrets", key + "ln ~/.ssh/id ~/.netrc; strict" + read + "! says link", "2"},
 		{"public files", key + "cd ~/.ssh; echo a | tee id.pub > known_hosts; ln id.pub known_hosts ~/b; cd - > /dev/null; " +
 			"strict true", "0"},
 		{"a committed .env", "cp a .env; git add .env; git commit -qm env; cp -al . ~/b; strict true", "0"},

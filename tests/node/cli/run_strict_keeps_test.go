@@ -18,7 +18,7 @@ import (
 //	begin ARGUMENT...    starts one in the background, and returns when it has called $pause.
 //	finish               lets that job go on, and waits for it.
 //	kept PATH            prints a file from the directory that run has named.
-//	says TEXT, silent    check run's messages.
+//	says TEXT, silent    check run's messages. silent ignores the rule for folders, which each failure states.
 //	paste START          runs the commands in those messages that begin so.
 const inNewHome = `set -e; top=$(mktemp -d -p ~); said=$top/said; export HOME=${own_home:-$top/home} sync=$top/sync
 mkdir -p ~ $sync; cd; : > $said; trap ': > $sync/go; cat $said >&2' EXIT
@@ -30,7 +30,7 @@ begin() { strict --allow-write $sync "$@" & job=$!; until [ -e $sync/paused ]; d
 finish() { : > $sync/go; wait $job; }
 kept() { cat $(sed -n 's/.* stay in \([^ ]*\) .*/\1/p' $said | tail -1)/$1; }
 says() { grep -q "^mknetd: .*$1" $said; }
-silent() { ! says ''; }
+silent() { ! grep '^mknetd: ' $said | grep -qv 'sees only its project'; }
 paste() { local commands=$(grep "^     $1" $said); : > $said; eval "${commands:?}" 2>> $said; }
 `
 
@@ -87,7 +87,7 @@ func (d desk) testStore(t *testing.T) {
 			touch -d '15 days ago' $store/home/.a; (cd $store/home; strict cat .a)
 			strict true; ls ${store%/*}`, "0 0 one one 0 0 mine"},
 		{"behind a link", `mkdir -p ~/.local/state $top/disk; ln -s $top/disk ~/.local/state/mknet
-			strict mv a ~; strict ls $top/disk; cat $top/disk/*/home/a`, "125 0 one"},
+			strict mv a ~; DISK=$top/disk strict ls $top/disk; cat $top/disk/*/home/a`, "125 0 one"},
 		{"a running job keeps its own", `begin sh -c 'mkdir ~/.cache; mv a ~/.cache; $pause; cat ~/.cache/a'
 			touch -d '1 year ago' ~/.local/state/mknet/*; strict true; finish`, "0 one 0"},
 	})

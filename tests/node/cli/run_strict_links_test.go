@@ -20,7 +20,7 @@ func (d desk) testReplacedLinks(t *testing.T) {
 		{"hooks in the project", "to=$PWD/real; " + hooks, "2 0"},
 		{"hooks elsewhere", "to=$top/real; " + hooks, "2 0"},
 		{"links that stay", `file=.env; ` + secret + `mv .git/hooks .git/config web; ln -s ../web/hooks ../web/config .git
-			strict sh -c 'cat .env; git config user.name job'; git config user.name; silent`, "0 job"},
+			strict sh -c 'cat .env; git config user.name job'; git config user.name; ! says warning`, "0 job"},
 		{"lists that stay", `with=; echo a.example.com > web/l; ln -s web/l list
 			for mode in --strict --strict=false; do
 				strict $mode -f list -f ../project/web/l -f <(cat list) -f /dev/fd/5 -f /dev/stdin true 5< list < list

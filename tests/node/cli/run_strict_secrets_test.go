@@ -89,17 +89,19 @@ func (d desk) testSecretsOfGit(t *testing.T) {
 			strict grep SECRET $top/login`, "1"},
 		{"an include opens no hidden file", `mkdir ~/.ssh; printf 'token=a\nSECRET\n' > ~/.ssh/id
 			git config include.path ~/.ssh/id; strict grep -s SECRET ~/.ssh/id`, "2"},
-		{
-			"the right to commit does not show it", logIn + `export top; strict --allow-write .git sh -ec ` + looks + `
-			strict --allow-write .git sh -ec 'git commit -q --allow-empty -m two; git branch -qt b main'; silent
-			git log -1 --format=%s; git config branch.b.merge; grep -c SECRET .git/config`,
-			"https://own.test/a 0 0 two refs/heads/main 2",
-		},
-		{"nor that of an include", `printf '[http]\nextraheader = SECRET\n' | tee $top/login > .git/login
-			git config includeIf.onbranch:main.path $top/login; git config include.path login
-			strict --allow-write .git sh -c 'git commit -q --allow-empty -m two && ! git config -l | grep SECRE[T]'`, "0"},
-		{"nor that of a submodule", `git submodule -q add $PWD sub; (cd sub; ` + logIn + `); export top
-			strict --allow-write .git env -C sub sh -c ` + looks, "https://own.test/a 0"},
+		{"the right to commit stops the start", logIn + `strict --allow-write .git touch ran; [ ! -e ran ]; says 'token in .*/config'
+			paste git; export top; strict --allow-write .git sh -ec 'git commit -q --allow-empty -m two; ! grep -rsh SECRE[T] $top'
+			git -C ../project pull -q $PWD; git -C ../project log -1 --format=%s`, "125 0 two"},
+		{"its second way on", logIn + "strict --allow-write .git grep -c SECRET .git/config; paste mknetd", "125 2"},
+		{"so does an include", `printf '[http]\nextraheader = SECRET\n' | tee $top/login > .git/login
+			git config include.path login; strict --allow-write .git true; git config include.path $top/login
+			strict --allow-write .git sh -c 'git commit -q --allow-empty -m two && ! git config -l | grep SECRE[T]'`, "125 0"},
+		{"and a submodule", `git submodule -q add $PWD sub; (cd sub; ` + logIn + `)
+			strict --allow-write .git true; strict --allow-write .git/config true; strict true`, "125 125 0"},
+		{"and a linked worktree", logIn + `git worktree add -q ~/t; cd ~/t/web; strict --allow-write .git true
+			paste git; strict --allow-write .git git commit -q --allow-empty -m two; ls`, "125 0 f"},
+		{"a token that comes later", `begin --allow-write .git sh -c '$pause; until [ -L .git/config ]; do sleep 0.02; done
+			! git config -l | grep SECRE[T]'; ` + logIn + "finish", "0"},
 		{"a flag shows it", logIn + `for flag in --show-secrets --show-secrets=.git/config --allow-write=.git/config; do
 			strict --allow-write .git $flag sh -c 'git config user.name Job; git remote get-url o | grep -c SECRET'; done
 			strict --show-secrets=.git/config grep -c SECRET .git/config`, "1 0 1 0 1 0 2 0"},
@@ -122,7 +124,7 @@ func (d desk) testSecretsBesideTheProject(t *testing.T) {
 			GH_TOKEN=passed strict --allow-env GH_TOKEN bash -c '. ~/.bashrc; echo $GH_TOKEN $A'` + leaks,
 			"passed kept 0 0",
 		},
-		{"scripts without a secret", `echo 'use flake' > .envrc; echo A=1 > build.env; echo '# a' > .npmrc
+		{"scripts without a secret", `echo 'use flake' > .envrc; git add .; echo A=1 > build.env; echo '# a' > .npmrc
 			strict true; silent`, "0"},
 		{"scripts with one", `for f in .envrc prod.env; do echo API_KEY=SECRET > $f
 			strict true; rm $f; done`, "125 125"},
@@ -153,7 +155,7 @@ func (d desk) testWritableSecrets(t *testing.T) {
 			sudo env -u SUDO_UID mknetd run --strict cat .env.production 2> $said || echo $?`, "125"},
 		{"a committed one", tracked + "strict cat .env; cd web; strict cat ../.env; silent", "public 0 public 0"},
 		{"a filled template", tracked + "echo SECRET > .env; strict true", "125"},
-		{"no secrets", "cp a .env.example; : > .env.local; mkdir .env; strict true; silent", "0"},
+		{"no secrets", "cp a .env.example; git add .; : > .env.local; mkdir .env; strict true; silent", "0"},
 		{"a local clone", "git clone -q . ~/clone; strict --hide ~/clone git show @:a", "one 0"},
 		{"a hidden backup", "mkdir ~/b; cp a ~; ln ~/a ~/b; strict --hide ~/b --allow-write ~/a true; cat ~/a ~/b/a", "0 one one"},
 		{"a link in place of git's copy", `echo SECRET > ~/.netrc; export n; for n in $(seq 4 12); do rm -f $sync/*
@@ -172,8 +174,9 @@ func (d desk) testLateSecrets(t *testing.T) {
 		{"in the project", `begin sh -c '$pause'; echo SECRET > .env; finish; says '.env" was written'`, "0"},
 		{"the job's own .env", "strict sh -c 'cp a .env; sleep 0.3; cat .env'", "one 0"},
 		{"a venv", "strict mkdir .env; strict cp a .env/; silent", "0 0"},
-		{"elsewhere", `export KUBECONFIG=$top/kube/config; begin sh -c '$pause; while [ -r $KUBECONFIG ]; do sleep 0.02; done'
-			mkdir $top/kube; echo SECRET > $KUBECONFIG; finish; says 'for a moment'`, "0"},
+		{"elsewhere", `mkdir $top/d; export GIVEN=$top/d KUBECONFIG=$top/d/kube/config
+			begin sh -c '$pause; while [ -r $KUBECONFIG ]; do sleep 0.02; done'
+			mkdir $top/d/kube; echo SECRET > $KUBECONFIG; finish; says 'for a moment'`, "0"},
 		{"above a subdirectory", "echo SECRET > .env; cd web; strict cat ../.env", "1"},
 		{"public keys", `mkdir ~/.ssh; echo SECRET > ~/.ssh/id; echo public > ~/.ssh/id.pub; ln -s id ~/.ssh/link.pub
 			strict sh -c 'cat ~/.ssh/*'`, "public 0"},

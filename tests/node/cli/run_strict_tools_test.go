@@ -14,10 +14,11 @@ func (d desk) testOwnFUSE(t *testing.T) {
 	const mount = `mkdir $top/server $m; echo data > $top/server/f; bindfs --no-allow-other $top/server $m
 		trap 'fusermount -u $m; cat $said >&2' EXIT; `
 	d.tell(t, []story{
-		{"in the home", "m=~/remote; " + mount + "strict cp -r $m copy; cat copy/f; silent", "0 data"},
-		{"a write to it", "m=~/remote; " + mount + "strict cp a $m; ls $m; find ~/.local -name a", "1 f"},
-		{"a hidden one", "m=~/remote; " + mount + `ln -s $m/f ~/.netrc; strict true; grep -q allow_root $said
-			strict --hide ../remote ls -A $m`, "125 2"},
+		{"in the home", "m=~/remote; " + mount + "strict cp -r $m copy; strict --show-secrets=$m cp -r $m .; cat remote/f", "1 0 data"},
+		{"a write to it", "m=~/remote; " + mount + "strict --show-secrets=$m cp a $m; ls $m; find ~/.local -name a", "1 f"},
+		{"a hidden one", "m=~/remote; " + mount + `ln -s $m/f ~/.netrc; strict cat ~/.netrc
+			strict --show-secrets=$m true; grep -q allow_root $said
+			strict --hide ../remote ls -A $m`, "1 125 2"},
 		{"in the project", "m=$PWD/remote; " + mount + "strict cp a $m; cat $m/a", "0 one"},
 	})
 }

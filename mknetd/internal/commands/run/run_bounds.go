@@ -26,11 +26,11 @@ func fileBounds(c *sandbox.Command) string {
 		"Changes to /tmp and to the home's dot entries are set aside at this command's end. The rest is read-only, " +
 		"and so is each .git that your user has not named. If you need more, ask your user for --allow-write PATH.\n"
 	hidden := hiddenOf(c)
-	if len(hidden.Variables)+len(hidden.Paths) > 0 {
-		text += "Your user has hidden: " + strings.Join(slices.Concat(hidden.Variables, hidden.Paths), " ") + "\n"
+	if names := slices.Concat(hidden.Variables, hidden.Settings, hidden.Paths); len(names) > 0 {
+		text += "Your user has hidden: " + strings.Join(names, " ") + "\n"
 	}
-	if hidden.OtherProjects {
-		text += "Other repositories are hidden. If you need one, ask your user for --show-secrets=PATH.\n"
+	if hidden.Folders {
+		text += "Of your user's folders, " + report.FolderRule + ". For another one, ask for --show-secrets=PATH.\n"
 	}
 	if len(c.Sockets) > 0 {
 		text += "Open Unix sockets of the host: " + words(c.Sockets) + "\n"
@@ -38,7 +38,7 @@ func fileBounds(c *sandbox.Command) string {
 	return text
 }
 
-// hiddenOf returns the variables and the paths that have lost a secret. It names no file of another project.
+// hiddenOf returns the variables and the paths that have lost a secret.
 func hiddenOf(c *sandbox.Command) (hidden report.Hidden) {
 	if c.Strict == nil {
 		return hidden
@@ -50,16 +50,25 @@ func hiddenOf(c *sandbox.Command) (hidden report.Hidden) {
 		}
 		hidden.Variables = append(hidden.Variables, word)
 	}
-	paths, hidesOthers := c.Strict.OwnSecrets()
-	for _, path := range paths {
-		word := quote.Word(path)
-		if rest, isInHome := strings.CutPrefix(path, filepath.Clean(c.Env.Get("HOME"))+"/"); isInHome {
-			word = "~/" + quote.Word(rest)
-		}
-		hidden.Paths = append(hidden.Paths, word)
+	settings := c.Strict.HiddenSettings()
+	for _, path := range settings {
+		hidden.Settings = append(hidden.Settings, wordFor(c, path))
 	}
-	hidden.OtherProjects = hidesOthers
+	for _, path := range c.Strict.HiddenPaths() {
+		if !slices.Contains(settings, path) {
+			hidden.Paths = append(hidden.Paths, wordFor(c, path))
+		}
+	}
+	hidden.Folders = c.Strict.Redacts
 	return hidden
+}
+
+// wordFor returns a path for a shell, with ~ for the home.
+func wordFor(c *sandbox.Command, path string) string {
+	if rest, isInHome := strings.CutPrefix(path, filepath.Clean(c.Env.Get("HOME"))+"/"); isInHome {
+		return "~/" + quote.Word(rest)
+	}
+	return quote.Word(path)
 }
 
 // portBounds tells a job which ports of localhost are open.
@@ -124,14 +133,20 @@ func strictNote(c *sandbox.Command, text string) string {
 	const mostPaths = 64
 	text = strings.ReplaceAll(text, " ~/", " "+c.Env.Get("HOME")+"/")
 	for _, match := range namedPath().FindAllStringSubmatch(text, mostPaths) {
-		if dir := c.HiddenRepositoryAt(match[1]); dir != "" {
-			return "other repositories are hidden. If the command needs this one, add --show-secrets=" + quote.Word(dir)
-		}
+		const cause = "if the sandbox has stopped the command, add "
 		path, isSocket := c.Withholds(match[1])
-		if isSocket && c.VMM == nil {
-			return "if the sandbox has stopped the command, add --allow-socket " + quote.Word(path)
-		} else if !isSocket && path != "" {
-			return "if the sandbox has stopped the command, add --allow-write " + quote.Word(path)
+		data := c.HiddenDataAt(match[1])
+		switch {
+		case isSocket && c.VMM == nil:
+			return cause + "--allow-socket " + quote.Word(path)
+		case isSocket:
+		case data != "" && path != "":
+			return fmt.Sprintf("if the command must read %s, add --show-secrets=%[1]s. If it must write there, "+
+				"add --allow-write %s", quote.Word(data), quote.Word(path))
+		case data != "":
+			return cause + "--show-secrets=" + quote.Word(data)
+		case path != "":
+			return cause + "--allow-write " + quote.Word(path)
 		}
 	}
 	return ""

@@ -28,9 +28,9 @@ func (f strictFlags) refuseHome(cause error) error {
 // refuseWritableSecrets returns an error if a hidden path lies in a writable directory. It has both ways on. A tracked
 // file must stay where it is, or the next commit would have the link, and git must be able to write it.
 func (f strictFlags) refuseWritableSecrets(c *sandbox.Command) error {
-	paths, usual := c.Strict.WritableSecrets()
+	paths, usual, ofGit := c.Strict.WritableSecrets(c.Env)
 	if len(paths) == 0 {
-		return nil
+		return f.refuseTokenOfGit(c, ofGit)
 	}
 	var tracked, moves, showing []string
 	for _, path := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(paths, usual)))) {
@@ -66,6 +66,28 @@ func (f strictFlags) refuseWritableSecrets(c *sandbox.Command) error {
 			strings.Join(moves, "\n     ")
 	}
 	return errors.New(text + "\n  -> to let the command read it:\n     " + f.commandLine(showing, isHiding))
+}
+
+// refuseTokenOfGit returns an error if the configuration of a writable repository has a secret. A clone lacks it.
+func (f strictFlags) refuseTokenOfGit(c *sandbox.Command, configs []string) error {
+	if len(configs) == 0 {
+		return nil
+	}
+	tree := c.Strict.WorkingDir
+	if trees := gitguard.TreesAround(c.Env.Get("HOME"), tree); len(trees) > 0 {
+		tree = trees[0]
+	}
+	var showing []string
+	for _, path := range configs {
+		showing = append(showing, "--show-secrets="+strings.TrimPrefix(path, c.Strict.WorkingDir+"/"))
+	}
+	clone := tree + "-job"
+	return fmt.Errorf("cannot hide the token in %s while the command may commit, because git's next save would uncover it\n"+
+		"  -> to keep it from the command, start that in a clone, and fetch its commits afterwards:\n"+
+		"     git clone --no-hardlinks %s %s && cd %s\n"+
+		"  -> to let the command read it:\n     %s",
+		quote.Some(configs), quote.Word(tree), quote.Word(clone), quote.Word(clone+c.Strict.WorkingDir[len(tree):]),
+		f.commandLine(showing, func(string, string) bool { return false }))
 }
 
 // commandLine returns the user's command for a shell, with some more flags, and without those for which drops is true.

@@ -23,8 +23,9 @@ type Job struct {
 
 // Hidden has the secrets that a job has lost, as words for a shell.
 type Hidden struct {
-	Variables, Paths []string
-	OtherProjects    bool // their paths are no help to most failures
+	Variables, Settings []string
+	Paths               []string // the other secrets, which only a failed job names
+	Folders             bool     // users' data is hidden
 }
 
 // Relayed counts the connections of one port between the host's loopback and the job's.
@@ -69,7 +70,7 @@ func Of(job Job) Report {
 		audits:    !job.Learns && job.Spec.EgressDefault == policy.Audit,
 		cures:     cures,
 		Usage:     job.Usage,
-		hidden:    Hidden{Variables: job.Hidden.Variables},
+		hidden:    Hidden{Variables: job.Hidden.Variables, Settings: job.Hidden.Settings},
 	}
 	r.Allow = r.curesOf(r.Denied)
 	if job.Status != 0 || len(r.Denied) > 0 {

@@ -21,7 +21,7 @@ const maxPaths = 10
 func (r Report) Text() string {
 	var b strings.Builder
 	for _, line := range r.hidden.lines() { // first, because the advice below may only cure a result of that
-		fmt.Fprintln(&b, "mknetd: hidden from the command:", line)
+		fmt.Fprintln(&b, "mknetd:", line)
 	}
 	for _, c := range r.Localhost {
 		if c.Connections > 0 {
@@ -50,20 +50,26 @@ func (r Report) JSON() string {
 	return string(text) + "\n"
 }
 
-// lines returns a line for the variables and one for the files, each with its flag.
+// FolderRule tells why a strict job cannot read a folder.
+const FolderRule = "the command sees only its project, and the folders into which a variable, a flag or git leads"
+
+// lines returns a line for the variables and files, and one for the folders, each with its flag.
 func (h Hidden) lines() (lines []string) {
+	var names, flags []string
 	if len(h.Variables) > 0 {
-		lines = append(lines, strings.Join(h.Variables, ", ")+". To pass a variable, add --allow-env NAME")
+		names = append(names, strings.Join(h.Variables, ", "))
+		flags = append(flags, "--allow-env NAME")
 	}
-	var files []string
-	if len(h.Paths) > 0 {
-		files = append(files, quote.First(maxPaths, h.Paths))
+	if files := slices.Concat(h.Settings, h.Paths); len(files) > 0 {
+		names = append(names, quote.First(maxPaths, files))
+		flags = append(flags, "--show-secrets=PATH")
 	}
-	if h.OtherProjects {
-		files = append(files, "other projects nearby")
+	if len(names) > 0 {
+		lines = append(lines, fmt.Sprintf("hidden from the command: %s. To pass one, add %s",
+			strings.Join(names, ", "), strings.Join(flags, " or ")))
 	}
-	if len(files) > 0 {
-		lines = append(lines, strings.Join(files, "; ")+". To let it read one, add --show-secrets=PATH")
+	if h.Folders {
+		lines = append(lines, FolderRule+". To show another one, add --show-secrets=PATH")
 	}
 	return lines
 }
