@@ -117,7 +117,7 @@ func (c *Command) findLayout() *layout {
 	l.addEntries("/")
 	l.addEntries(l.home)
 	for _, dir := range projectDirs {
-		if !fspath.Within(l.project, dir) && dir != l.home && fspath.IsResolved(dir) {
+		if !fspath.Within(l.project, dir) && dir != l.home && fspath.Resolved(dir) == dir {
 			l.addEntries(dir)
 		}
 	}

@@ -66,10 +66,7 @@ func (g *given) follow(path string) string {
 	if path == "" {
 		return ""
 	}
-	if fspath.IsResolved(path) {
-		return filepath.Clean(path)
-	}
-	resolution, err := fspath.Resolve(path)
+	resolution, err := fspath.ResolveLinks(path)
 	for _, step := range resolution.Steps {
 		if step.IsLink && fspath.WithinAny(step.Path, g.own) {
 			return ""

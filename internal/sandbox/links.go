@@ -35,7 +35,7 @@ func (r *row) guardTarget(target string) {
 // program that saves by rename puts the secret in the link's place.
 func withLinks(hidden plan.Row, name string) []plan.Row {
 	rows := []plan.Row{hidden}
-	resolution, _ := fspath.Resolve(name) // the caller has resolved it
+	resolution, _ := fspath.ResolveLinks(name) // the caller has resolved it
 	for _, step := range resolution.Steps {
 		if step.IsLink && !isOfSystem(step.Path) && fspath.Resolved(step.Path) == hidden.Path {
 			link := hidden

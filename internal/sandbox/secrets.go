@@ -95,16 +95,12 @@ func (c *Command) HideSecrets(allowed, options []string) error {
 // findSecrets searches all that the command was given, and returns the rows of package secrets.
 func (c *Command) findSecrets(g *given) (rows []plan.Row, _ error) {
 	s := c.Strict
-	roots := slices.Compact(slices.Sorted(slices.Values(append(s.Named[:1:1], g.own...))))
-	search := secrets.Search{WorkingDir: s.WorkingDir, Roots: roots}
-	err := c.asUserAside(func() {
-		for _, path := range slices.Concat(roots, g.searched) {
-			search.AddTree(path)
-		}
-		for _, path := range g.files {
-			search.AddFile(path)
-		}
-	})
+	search := secrets.Search{
+		WorkingDir: s.WorkingDir,
+		Own:        slices.Compact(slices.Sorted(slices.Values(append([]string{s.WorkingDir}, g.own...)))),
+		AsUser:     func(do func() error) error { return asUser(&c.User, do) },
+	}
+	err := search.Run(g.searched, g.files)
 	// Root looks for these, because the user may not reach the project by its whole path.
 	configs := gitguard.ConfigFiles(gitguard.Job{Env: c.Env, Writable: s.Writable}, append(search.Trees, g.tools...))
 	err = errors.Join(err, c.asUserAside(func() { rows = search.Rows(c.Env, configs) }))
@@ -121,7 +117,7 @@ func (c *Command) asUserAside(do func()) error {
 // hideSecret adds a row of package secrets. named are the paths of --hide.
 func (s *Strict) hideSecret(r plan.Row, named []string) error {
 	name := r.Path
-	resolution, err := fspath.Resolve(name)
+	resolution, err := fspath.ResolveLinks(name)
 	if errors.Is(err, unix.EACCES) && !fspath.WithinAny(resolution.End, s.HiddenPaths()) && s.dataAt(resolution.End) == "" {
 		return err
 	}

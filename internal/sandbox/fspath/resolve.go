@@ -90,23 +90,24 @@ func walk(root, path string) (Resolution, error) {
 	return resolution, nil
 }
 
+// ResolveLinks is a faster Resolve for a caller that needs only the steps that are symbolic links.
+func ResolveLinks(path string) (Resolution, error) {
+	if filepath.IsAbs(path) && !strings.Contains(path, "..") && hasNoLink(path) {
+		return Resolution{End: filepath.Clean(path)}, nil
+	}
+	return Resolve(path)
+}
+
 // Resolved follows the symbolic links in a path, as far as it exists.
 func Resolved(path string) string {
-	if IsResolved(path) {
-		return filepath.Clean(path)
-	}
-	if resolution, err := Resolve(path); err == nil && path != "" {
+	if resolution, err := ResolveLinks(path); err == nil && path != "" {
 		return resolution.End
 	}
 	return path
 }
 
-// IsResolved reports whether a path is absolute and has no symbolic link. It needs one system call, where Resolve
-// needs one for each step.
-func IsResolved(path string) bool {
-	if !filepath.IsAbs(path) || strings.Contains(path, "..") {
-		return false
-	}
+// hasNoLink checks a whole path in one system call, where Resolve needs one for each step.
+func hasNoLink(path string) bool {
 	how := unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_NO_SYMLINKS}
 	fd, err := unix.Openat2(unix.AT_FDCWD, path, &how)
 	if err != nil {

@@ -4,8 +4,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
 
 	"mknet/internal/sandbox/fspath"
 	"mknet/internal/sandbox/plan"
@@ -21,8 +25,9 @@ var (
 	// secretEnds end the names of files that are secrets as a whole.
 	secretEnds = []string{".tfstate", ".tfstate.backup", ".netrc", ".p12", ".pfx", ".jks", ".keystore"}
 	// keyEnds end the names of files that may be private keys.
-	keyEnds    = []string{".pem", ".key", ".p8", ".ppk", ".asc", "_rsa", "_dsa", "_ecdsa", "_ed25519"}
-	privateKey = lazyre.New(`-----BEGIN [A-Z ]*PRIVATE KEY|^PuTTY-User-Key-File|AGE-SECRET-KEY-1`)
+	keyEnds = []string{".pem", ".key", ".p8", ".ppk", ".asc", "_rsa", "_dsa", "_ecdsa", "_ed25519"}
+	// keyMarks are those of PEM, OpenPGP, PuTTY and age.
+	keyMarks = []string{"PRIVATE KEY-----", "PRIVATE KEY BLOCK-----", "PuTTY-User-Key-File", "AGE-SECRET-KEY-1"}
 )
 
 // downloads has the names of the directories that a package manager fills, with patterns for its own files there.
@@ -43,59 +48,97 @@ var downloads = map[string][]string{
 	"modules":       {"../../.terraform/modules/modules.json"},
 }
 
-// Search collects the files of projects that can have secrets. Use it with the user's rights.
+// mostThreads bounds the threads of a search. More would only wait for the kernel's locks.
+const mostThreads = 8
+
+// Search collects the files of projects that can have secrets.
 type Search struct {
 	WorkingDir string
-	Roots      []string // each of these gets its own search, even in a download
-	Trees      []string // the directories that may be repositories
+	Own        []string                 // each of these directories is searched, even in a download
+	AsUser     func(func() error) error // gives a thread the user's rights
+	Trees      []string                 // the found directories that may be repositories
 
-	found []plan.Row
+	threads errgroup.Group
+	mu      sync.Mutex // for Trees and found
+	found   []plan.Row
 }
 
-// AddTree looks at a file, or into a directory at any depth.
-func (s *Search) AddTree(path string) {
-	if isDownload(path) && !slices.Contains(s.Roots, path) {
+// Run searches Own and the given paths at any depth, and looks at some more files.
+func (s *Search) Run(given, files []string) error {
+	s.threads.SetLimit(min(runtime.GOMAXPROCS(0), mostThreads))
+	s.threads.Go(func() error {
+		return s.AsUser(func() error {
+			for _, path := range files {
+				s.addFile(filepath.Split(path))
+			}
+			for _, path := range slices.Concat(s.Own, given) {
+				s.addTree(path)
+			}
+			return nil
+		})
+	})
+	err := s.threads.Wait()
+	slices.SortFunc(s.found, func(a, b plan.Row) int { return strings.Compare(a.Path, b.Path) })
+	return err
+}
+
+// addTree looks at a file, or into a directory. It leaves a subdirectory to another thread if one is free.
+func (s *Search) addTree(path string) {
+	if isDownload(path) && !slices.Contains(s.Own, path) {
 		return
 	}
 	entries := fspath.Entries(path)
 	if entries == nil {
 		entries = fspath.Entries(s.reachable(path))
-		s.AddFile(path)
+		s.addFile(filepath.Split(path))
 	}
 	for _, e := range entries {
-		name := e.Name()
-		if name == ".git" || name == "HEAD" {
+		if e.Name() == ".git" || e.Name() == "HEAD" {
+			s.mu.Lock()
 			s.Trees = append(s.Trees, path)
+			s.mu.Unlock()
 		}
 		if !e.IsDir() {
-			s.addFile(path, name)
-		} else if dir := filepath.Join(path, name); !slices.Contains(s.Roots, dir) {
-			s.AddTree(dir)
+			s.addFile(path, e.Name())
+			continue
+		}
+		dir := filepath.Join(path, e.Name())
+		aside := func() error { return s.AsUser(func() error { s.addTree(dir); return nil }) }
+		if !slices.Contains(s.Own, dir) && !s.threads.TryGo(aside) {
+			s.addTree(dir)
 		}
 	}
 }
 
-// AddFile looks at one file.
-func (s *Search) AddFile(path string) { s.addFile(filepath.Split(path)) }
+func (s *Search) add(rows ...plan.Row) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.found = append(s.found, rows...)
+}
 
 func (s *Search) addFile(dir, name string) {
 	row := func() plan.Row { return projectRow(s.reachable(filepath.Join(dir, name))) }
 	maySetValues := strings.Contains(name, ".env") || strings.Contains(name, ".tfvars") // spares most names the patterns
 	switch {
 	case slices.Contains(toolSettings, name):
-		s.found = append(s.found, ifSecret(row())...)
+		s.add(ifSecret(row())...)
 	case maySetValues && (settingsFile.MatchString(name) || template.MatchString(name)):
 		settings := row()
 		settings.IsSettings = true
 		settings.IsDoubtful = template.MatchString(name) // its secrets are most likely made up
-		s.found = append(s.found, settings)
+		s.add(settings)
 	case hasEnd(name, secretEnds) || mayBeKey(name) && isKey(row().Path):
-		s.found = append(s.found, row())
+		s.add(row())
 	}
 }
 
 func hasEnd(name string, ends []string) bool {
-	return slices.ContainsFunc(ends, func(end string) bool { return strings.HasSuffix(name, end) })
+	for _, end := range ends {
+		if strings.HasSuffix(name, end) {
+			return true
+		}
+	}
+	return false
 }
 
 // mayBeKey selects the files that are worth a read.
@@ -109,7 +152,7 @@ func mayBeKey(name string) bool {
 func isKey(path string) bool {
 	text, isWhole := fspath.ReadWhole(path)
 	isBare := strings.HasSuffix(path, ".key") && !strings.Contains(text, "-----BEGIN ")
-	return isWhole && (isBare || privateKey.MatchString(text))
+	return isWhole && (isBare || slices.ContainsFunc(keyMarks, func(mark string) bool { return strings.Contains(text, mark) }))
 }
 
 // reachable returns a path from the working directory if the user cannot follow the absolute one, as below /root.
