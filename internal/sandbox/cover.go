@@ -28,7 +28,7 @@ func (f *files) hide(r *row) error {
 	if r.isApplied && !r.IsStore {
 		r.warning = fmt.Sprintf("%q was written outside, so the command could read it for a moment", r.Path)
 	}
-	cover, err := newCover(r, s.Mode&unix.S_IFMT == unix.S_IFDIR)
+	cover, err := f.newCover(r, s.Mode&unix.S_IFMT == unix.S_IFDIR)
 	if err != nil {
 		return err
 	}
@@ -56,21 +56,34 @@ func (f *files) hide(r *row) error {
 	return mounts.attach()
 }
 
-// newCover makes a file or a directory that fails with EACCES, because a program would copy or sync an empty one. Only
-// a directory with shown paths is open, and the place of the stores.
-func newCover(r *row, isDir bool) (string, error) {
-	dir, err := newScratch()
-	switch {
-	case err != nil:
-		return "", err
-	case isDir && (len(r.Shown) > 0 || r.IsStore):
-		return dir, os.Chmod(dir, 0o755)
-	case isDir:
-		return dir, os.Chmod(dir, 0)
-	case r.Text != "":
+// newCover returns a file or a directory that fails with EACCES, because a program would copy or sync an empty one.
+// Only a directory with shown paths is open, and the place of the stores.
+func (f *files) newCover(r *row, isDir bool) (string, error) {
+	isOpen := isDir && (len(r.Shown) > 0 || r.IsStore)
+	if isOpen || !isDir && r.Text != "" {
+		dir, err := newScratch()
+		switch {
+		case err != nil:
+			return "", err
+		case isOpen:
+			return dir, os.Chmod(dir, 0o755)
+		}
 		return dir + "/file", os.WriteFile(dir+"/file", []byte(r.Text), 0o444)
 	}
-	return dir + "/file", makeClosedFile(dir + "/file")
+	if f.closed == "" {
+		dir, err := newScratch()
+		if err != nil {
+			return "", err
+		}
+		if err := errors.Join(os.Chmod(dir, 0), makeClosedFile(dir+"/file")); err != nil {
+			return "", err
+		}
+		f.closed = dir
+	}
+	if isDir {
+		return f.closed, nil
+	}
+	return f.closed + "/file", nil
 }
 
 // makeClosedFile makes a file that has a size, because some programs do not open an empty one.

@@ -37,6 +37,7 @@ type files struct {
 	mounts  []*row
 	guards  []*row
 	pinned  map[fspath.Inode]string // see pin
+	closed  string                  // a closed directory with a closed file, which most covers share
 
 	// Only in strict mode:
 	host    *os.File // a copy of the host's mounts as they were, which no path of the command reaches

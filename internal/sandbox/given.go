@@ -14,8 +14,10 @@ import (
 )
 
 var (
-	// shellPlaces say where the user's shell has been, and not what the command needs.
-	shellPlaces = []string{"PWD", "OLDPWD", "CDPATH", "_", "SUDO_COMMAND", "HISTFILE"}
+	// unneeded variables say where the user's shell has been, or get another value in the sandbox.
+	unneeded = []string{"PWD", "OLDPWD", "CDPATH", "_", "SUDO_COMMAND", "HISTFILE", "TMPDIR", "TMP", "TEMP"}
+	// programDirs lie directly in an installation.
+	programDirs = []string{"bin", "sbin", ".bin", "condabin", "shims"}
 	// pathInOptions matches a path as in -I/a, --require=/a or -Wl,-rpath,/a.
 	pathInOptions = lazyre.New(`(?:^|[\s:,=]|-[A-Z])((?:\.\.)?/[^\s:,='"]*)`)
 )
@@ -38,7 +40,7 @@ func (c *Command) findGiven(allowed, options []string) *given {
 	for _, path := range slices.Concat(s.Revealed, s.Programs, []string{g.home + "/go/bin", g.home + "/go/pkg"}) {
 		g.add(g.follow(path))
 	}
-	for _, path := range slices.Concat(c.pathsOfVariables(allowed), pathsIn(strings.Join(options, " "))) {
+	for _, path := range slices.Concat(c.pathsOfVariables(allowed), options, pathsIn(strings.Join(options, " "))) {
 		path = g.follow(path)
 		if info, err := os.Stat(path); err == nil && !info.IsDir() && info.Mode()&0o111 == 0 {
 			g.add(path) // a certificate needs no other file of its repository
@@ -99,7 +101,7 @@ func (g *given) folderOf(path string) string {
 	}
 	folders := gitguard.TreesAround(g.home, path)
 	for _, dir := range []string{path, filepath.Dir(path)} {
-		if name := filepath.Base(dir); strings.HasSuffix(name, "bin") || name == "shims" {
+		if slices.Contains(programDirs, filepath.Base(dir)) {
 			folders = append(folders, filepath.Dir(dir), dir)
 		}
 	}
@@ -116,7 +118,7 @@ func (c *Command) pathsOfVariables(allowed []string) (paths []string) {
 	for _, variable := range c.Env {
 		name, value, _ := strings.Cut(variable, "=")
 		switch {
-		case !strings.Contains(value, "/") && !strings.Contains(value, ".."), slices.Contains(shellPlaces, name):
+		case !strings.Contains(value, "/") && !strings.Contains(value, ".."), slices.Contains(unneeded, name):
 		case secrets.IsSecretName(name) && !slices.Contains(allowed, name):
 		case value[0] == '-':
 			paths = append(paths, pathsIn(value)...)
@@ -146,7 +148,7 @@ func (c *Command) pathsOfPrograms(l *layout) (paths []string) {
 	dirs := filepath.SplitList(c.Env.Get("PATH"))
 	if len(c.Args) > 0 && strings.Contains(c.Args[0], "/") {
 		paths = append(paths, c.Args[0])
-		if dir := filepath.Dir(c.Args[0]); filepath.Base(dir) == "bin" {
+		if dir := filepath.Dir(c.Args[0]); slices.Contains(programDirs, filepath.Base(dir)) {
 			paths = append(paths, dir)
 			dirs = append(dirs, dir)
 		}

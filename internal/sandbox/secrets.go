@@ -16,8 +16,8 @@ import (
 	"mknet/internal/sandbox/secrets"
 )
 
-// Reveal lets the command read a path, but not change it. The secrets below a folder of users' data stay hidden. Call it
-// before HideSecrets.
+// Reveal lets the command read a path, but not change it. The secrets below a folder of users' data stay hidden.
+// Call it before HideSecrets.
 func (s *Strict) Reveal(path string) error {
 	target := fspath.Resolved(path)
 	if _, err := statOf(target); err != nil {
@@ -118,10 +118,10 @@ func (c *Command) asUserAside(do func()) error {
 func (s *Strict) hideSecret(r plan.Row, named []string) error {
 	name := r.Path
 	resolution, err := fspath.ResolveLinks(name)
-	if errors.Is(err, unix.EACCES) && !fspath.WithinAny(resolution.End, s.HiddenPaths()) && s.dataAt(resolution.End) == "" {
+	r.Path = resolution.End
+	if errors.Is(err, unix.EACCES) && !fspath.WithinAny(r.Path, s.HiddenPaths()) && s.dataAt(r.Path) == "" {
 		return err
 	}
-	r.Path = resolution.End
 	if err != nil || isOfSystem(r.Path) {
 		return nil
 	}

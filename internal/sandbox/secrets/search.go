@@ -152,7 +152,8 @@ func mayBeKey(name string) bool {
 func isKey(path string) bool {
 	text, isWhole := fspath.ReadWhole(path)
 	isBare := strings.HasSuffix(path, ".key") && !strings.Contains(text, "-----BEGIN ")
-	return isWhole && (isBare || slices.ContainsFunc(keyMarks, func(mark string) bool { return strings.Contains(text, mark) }))
+	hasMark := slices.ContainsFunc(keyMarks, func(mark string) bool { return strings.Contains(text, mark) })
+	return isWhole && (isBare || hasMark)
 }
 
 // reachable returns a path from the working directory if the user cannot follow the absolute one, as below /root.
@@ -164,6 +165,11 @@ func (s *Search) reachable(path string) string {
 }
 
 func isDownload(dir string) bool {
+	if strings.Contains(filepath.Base(dir), "@v") { // a module of Go, in a cache of any name
+		return slices.ContainsFunc(fspath.Upwards(dir), func(cache string) bool {
+			return fspath.Exists(cache + "/cache/download")
+		})
+	}
 	return slices.ContainsFunc(downloads[filepath.Base(dir)], func(marker string) bool {
 		base := dir
 		for strings.HasPrefix(marker, "../") {

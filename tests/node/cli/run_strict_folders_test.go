@@ -18,7 +18,8 @@ func (d desk) testGivenFolders(t *testing.T) {
 	d.tell(t, []story{
 		{"none is given", withFolder + "cp a ~/notes; sees; strict cat ~/notes; strict ls ~/lib", "0 1 2"},
 		{"only a failure states the rule", withFolder + `strict true; wc -l < $said; strict false; wc -l < $said
-			says 'sees only its project.*add --show-secrets=PATH$'; strict sh -c 'grep -c "sees only" $MKNET_DENIALS'`, "0 0 1 1 1 0"},
+			says 'sees only its project.*add --show-secrets=PATH$'
+			strict sh -c 'grep -c "sees only" $MKNET_DENIALS'`, "0 0 1 1 1 0"},
 		{"nothing looks empty or missing", `mkdir -p ~/code/lib; cp a ~/code/go.work; mv ~/project ~/code; cd ~/code/project
 			strict sh -c 'ls ..; test -s ../go.work && cat ../go.work ../lib/a; ls ../lib'; grep -c denied $said`,
 			"go.work lib project 2 3"},
@@ -28,7 +29,8 @@ func (d desk) testGivenFolders(t *testing.T) {
 			CFLAGS="-O2 -I$HOME/lib" sees; PATH=$PATH:~/lib/bin sees; LINKS=file://$HOME/lib sees`,
 			"code 0 code 0 code 0 code 0 code 0"},
 		{"variables that give nothing", withFolder + `(cd ~/lib; cd ../project; export OLDPWD; sees); ALL=~:/:$top sees
-			URL=http:/$HOME/lib sees; TOKEN_FILE=~/lib/a sees; TOKEN_FILE=~/lib/a sees --allow-env TOKEN_FILE`, "0 0 0 0 code 0"},
+			URL=http:/$HOME/lib sees
+			TOKEN_FILE=~/lib/a sees; TOKEN_FILE=~/lib/a sees --allow-env TOKEN_FILE`, "0 0 0 0 code 0"},
 		{"a file gives only itself", withFolder + "git init -q ~/lib; cp a ~/lib/ca; CA=~/lib/ca strict cat ~/lib/ca ~/lib/a", "one 1"},
 		{"nor does it show a hidden place", `mkdir ~/.ssh ~/b; cp a ~/.ssh/id; cp a ~/b
 			A=~/.ssh/id B=~/b/a strict --hide ~/b cat ~/.ssh/id ~/b/a`, "1"},

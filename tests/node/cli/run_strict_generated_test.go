@@ -125,7 +125,8 @@ func (d desk) testGeneratedNeighbours(t *testing.T) {
 			}
 		}
 		g.script.WriteString(`find $top /srv /opt -type f -path "*$id*" -not -path '*/.git/*' -print0 > list
-			strict sh -c 'for word in ^marke[r] plante[d]; do xargs -0 grep -ls $word < list | wc -l; done; git status -s | wc -l'`)
+			strict sh -c 'for word in ^marke[r] plante[d]; do xargs -0 grep -ls $word < list | wc -l; done
+				git status -s | wc -l'`)
 		stories = append(stories, story{fmt.Sprint("seed ", seed), g.script.String(), fmt.Sprint(given, " 0 1 0")})
 	}
 	d.tell(t, stories)

@@ -90,7 +90,8 @@ func (d desk) testSecretsOfGit(t *testing.T) {
 		{"an include opens no hidden file", `mkdir ~/.ssh; printf 'token=a\nSECRET\n' > ~/.ssh/id
 			git config include.path ~/.ssh/id; strict grep -s SECRET ~/.ssh/id`, "2"},
 		{"the right to commit stops the start", logIn + `strict --allow-write .git touch ran; [ ! -e ran ]; says 'token in .*/config'
-			paste git; export top; strict --allow-write .git sh -ec 'git commit -q --allow-empty -m two; ! grep -rsh SECRE[T] $top'
+			paste git; export top
+			strict --allow-write .git sh -ec 'git commit -q --allow-empty -m two; ! grep -rsh SECRE[T] $top'
 			git -C ../project pull -q $PWD; git -C ../project log -1 --format=%s`, "125 0 two"},
 		{"its second way on", logIn + "strict --allow-write .git grep -c SECRET .git/config; paste mknetd", "125 2"},
 		{"so does an include", `printf '[http]\nextraheader = SECRET\n' | tee $top/login > .git/login

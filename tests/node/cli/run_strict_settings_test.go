@@ -33,12 +33,14 @@ func (d desk) testSettingsFiles(t *testing.T) {
 		{"UTF-16", `for f in .env prod.env; do for line in PORT=3000 API_KEY=SECRET; do
 			echo $line | iconv -t utf-16 > $f; strict true; done; rm $f; done`, "0 125 0 125"},
 		{"other people's fixtures", `for marker in node_modules/.package-lock.json .venv/lib/site-packages/a-1.dist-info/RECORD \
-			.go/pkg/mod/cache/download/a vendor/modules.txt; do
+			.go/mod/cache/download/a vendor/modules.txt; do
 				dir=$(echo $marker | grep -oE '.*(modules|packages|mod|vendor)/'); mkdir -p $dir/a
 				echo API_KEY=fixture > $dir/a/.env; strict true; install -D a $marker; strict true
 			done`, "125 0 125 0 125 0 125 0"},
+		{"Go's cache under any name", `mkdir -p c/a@v1.0.0 c/cache/download; echo API_KEY=fixture > c/a@v1.0.0/.env; strict true`, "0"},
 		{"a name or a marker alone", `for dir in a@v2 web/.git index.crates.io-1 src; do
-			mkdir -p $dir; : > $dir/modules.txt; echo API_KEY=SECRET > $dir/.env; strict true; rm -r $dir; done`, "125 125 125 125"},
+			mkdir -p $dir; : > $dir/modules.txt; echo API_KEY=SECRET > $dir/.env
+			strict true; rm -r $dir; done`, "125 125 125 125"},
 		{"another writable directory", `mkdir -p $top/out/a/b; echo SECRET > $top/out/a/b/.env
 			strict --allow-write $top/out true`, "125"},
 	})
