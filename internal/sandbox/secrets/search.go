@@ -116,8 +116,10 @@ func (s *Search) add(rows ...plan.Row) {
 	s.found = append(s.found, rows...)
 }
 
-func (s *Search) addFile(dir, name string) {
-	row := func() plan.Row { return projectRow(s.reachable(filepath.Join(dir, name))) }
+// addFile adds a row for a file if its name, in any case, suggests a secret.
+func (s *Search) addFile(dir, file string) {
+	row := func() plan.Row { return projectRow(s.reachable(filepath.Join(dir, file))) }
+	name := strings.ToLower(file)
 	maySetValues := strings.Contains(name, ".env") || strings.Contains(name, ".tfvars") // spares most names the patterns
 	switch {
 	case slices.Contains(toolSettings, name):
@@ -144,14 +146,14 @@ func hasEnd(name string, ends []string) bool {
 // mayBeKey selects the files that are worth a read.
 func mayBeKey(name string) bool {
 	isData := slices.Contains([]string{"", ".txt", ".json", ".bak"}, filepath.Ext(name))
-	hasHint := isData && (strings.HasPrefix(name, "id_") || strings.Contains(strings.ToLower(name), "key"))
+	hasHint := isData && (strings.HasPrefix(name, "id_") || strings.Contains(name, "key"))
 	return hasHint || hasEnd(name, keyEnds)
 }
 
 // isKey reports whether a file is a private key. A file such as Rails' master.key has no header.
 func isKey(path string) bool {
 	text, isWhole := fspath.ReadWhole(path)
-	isBare := strings.HasSuffix(path, ".key") && !strings.Contains(text, "-----BEGIN ")
+	isBare := strings.EqualFold(filepath.Ext(path), ".key") && !strings.Contains(text, "-----BEGIN ")
 	hasMark := slices.ContainsFunc(keyMarks, func(mark string) bool { return strings.Contains(text, mark) })
 	return isWhole && (isBare || hasMark)
 }

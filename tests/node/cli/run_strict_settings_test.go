@@ -18,7 +18,7 @@ func (d desk) testSettingsFiles(t *testing.T) {
 		{"it stays whole", "echo DB=hunter2 > .env; strict sh -c 'echo a > .env || rm .env'; cat .env", "1 DB=hunter2"},
 		{"a template stops no start", "echo API_KEY=SECRET > .env.example; strict cat .env.example", "1"},
 		{"other secrets of a project", `key() { ssh-keygen -qN '' -t ed25519 -f $1; rm $1.pub; }
-			for f in .env-prod a.tfvars a.tfstate .netrc a.key a.p12 id_ed25519 deploy_key web/a.pem; do
+			for f in .env-prod a.tfvars a.tfstate .netrc A.KEY a.p12 id_ed25519 deploy_key web/a.pem; do
 				echo "password = dark$f" > $f; [[ $f != *[_/]* ]] || { rm $f; key $f; }
 				strict true; git add $f; strict cp $f b
 			done | sort | uniq -c`, "9 0 9 125"},
