@@ -14,7 +14,7 @@ END`
 // strictMode shows that `mknetd run --strict` holds with this kernel's Landlock and mounts.
 func (d *demo) strictMode() {
 	host := d.primary
-	const run = "cd /srv/home/project; XDG_CACHE_HOME=/srv/home/.cache mknetd run -f lists/allowed "
+	const run = "cd /srv/home/project; GIVEN=/srv/home XDG_CACHE_HOME=/srv/home/.cache mknetd run -f lists/allowed "
 	const outcome = "(cd /srv/home; stat -c %a profile; cat heard profile .cache/old project/{.git/config,lists/allowed,new}) | xargs"
 	d.chapter("Strict mode")
 	d.do(host, `(mkdir -p /srv/home/{.cache,project/lists,project/.git/objects}; cd /srv/home; echo old >.cache/old

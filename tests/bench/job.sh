@@ -65,7 +65,7 @@ bare_qemu() {
 
 # git_status DIRECTORY VARIANT... starts the variant in that directory. It fails unless git finds the changed file.
 git_status() (
-	cd "$1" && "${@:2}" git -C /mnt/repository status | must_print 'modified:   99/99'
+	cd "$1" && GIVEN=/mnt/repository "${@:2}" git -C /mnt/repository status | must_print 'modified:   99/99'
 )
 
 # build VARIANT compiles, links and runs the program of prepare_build.

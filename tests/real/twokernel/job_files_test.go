@@ -16,7 +16,7 @@ var rowsScript string
 
 const (
 	together = `git init -q; mkdir -p ../named/deep ../outside; touch ../single; chown -R 65534:65534 . ../{named,single,outside}
-HOME=/nonexistent /usr/bin/python3 /run/together.py $mode job $flags \
+GIVEN=../outside HOME=/nonexistent /usr/bin/python3 /run/together.py $mode job $flags \
 	--allow-write .git --allow-write ../named --allow-write ../single -- 2> err
 grep -oE 'Error.*|mmap fails|job (uses|cannot open) the database "[^"]*' err | sed 's|".*/||'`
 

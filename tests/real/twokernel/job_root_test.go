@@ -26,7 +26,7 @@ func TestRootOfItsKernel(t *testing.T) {
 	h := withJob(t, "run --child")
 	h.write(project+"/root.sh", rootScript)
 	h.play(t, "kernel="+h.kernel+"; "+rootsProject+`
-job --user root --kernel ../package --allow-write .git --hide ../hidden --allow example.org:80 -- \
+GIVEN=../outside job --user root --kernel ../package --allow-write .git --hide ../hidden --allow example.org:80 -- \
 	sh ../root.sh 2> err || cat err
 stat -c %u:%g made made/* | xargs; ls ../outside; stat -c %a ../outside/file; cat ../outside/file
 ls linked .git/hooks/pre-commit ../package/lib/modules/*/modules.dep 2> /dev/null
