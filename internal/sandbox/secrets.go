@@ -67,14 +67,15 @@ func (c *Command) HideSecrets(allowed, options []string) error {
 		s.show(path, named)
 	}
 	g := c.findGiven(allowed, options)
-	s.Hidden = append(s.Hidden, g.hiddenRows(slices.Concat(g.searched, g.shown))...)
+	s.Hidden = append(s.Hidden, g.hiddenRows(slices.Concat(g.searched, g.shown, s.Revealed))...)
 	g.searched = slices.DeleteFunc(g.searched, func(path string) bool { return fspath.WithinAny(path, named) })
 	rows, err := c.findSecrets(g)
 	if err != nil {
 		return err
 	}
 	opened := slices.DeleteFunc(slices.Clone(s.Revealed), func(path string) bool { // with all secrets in them
-		return g.isData(path) && !fspath.WithinAny(path, g.own) && describe(path, c.User.Uid).Type == plan.Directory
+		isSearched := fspath.WithinAny(path, g.searched) && !fspath.WithinAny(path, g.own)
+		return isSearched && describe(path, c.User.Uid).Type == plan.Directory
 	})
 	for _, r := range rows {
 		path := fspath.Resolved(r.Path)

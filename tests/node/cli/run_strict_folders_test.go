@@ -20,14 +20,18 @@ func (d desk) testGivenFolders(t *testing.T) {
 		{"only a failure states the rule", withFolder + `strict true; wc -l < $said; strict false; wc -l < $said
 			says 'sees only its project.*add --show-secrets=PATH$'
 			strict sh -c 'grep -c "sees only" $MKNET_DENIALS'`, "0 0 1 1 1 0"},
-		{"nothing looks empty or missing", `mkdir -p ~/code/lib; cp a ~/code/go.work; mv ~/project ~/code; cd ~/code/project
+		{
+			"nothing looks empty or missing", `mkdir -p ~/code/lib; cp a ~/code/go.work; mv ~/project ~/code; cd ~/code/project
 			strict sh -c 'ls ..; test -s ../go.work && cat ../go.work ../lib/a; ls ../lib'; grep -c denied $said`,
-			"go.work lib project 2 3"},
+			"go.work lib project 2 3",
+		},
 		{"a later folder", `mkdir ~/code; mv ~/project ~/code; cd ~/code/project; begin sh -c '$pause; cat ../lib/a'
 			git clone -q . ../lib; finish`, "1"},
-		{"variables", withFolder + `PYTHONPATH=/none:~/lib sees; says lib/x/y/.env; PYTHONPATH=../lib sees
+		{
+			"variables", withFolder + `PYTHONPATH=/none:~/lib sees; says lib/x/y/.env; PYTHONPATH=../lib sees
 			CFLAGS="-O2 -I$HOME/lib" sees; PATH=$PATH:~/lib/bin sees; LINKS=file://$HOME/lib sees`,
-			"code 0 code 0 code 0 code 0 code 0"},
+			"code 0 code 0 code 0 code 0 code 0",
+		},
 		{"variables that give nothing", withFolder + `(cd ~/lib; cd ../project; export OLDPWD; sees); ALL=~:/:$top sees
 			URL=http:/$HOME/lib sees
 			TOKEN_FILE=~/lib/a sees; TOKEN_FILE=~/lib/a sees --allow-env TOKEN_FILE`, "0 0 0 0 code 0"},
@@ -59,7 +63,7 @@ func (d desk) testGivenFolders(t *testing.T) {
 			strict --allow-write ~/lib/new sed -i s/one/two/ ~/lib/new; cat ~/lib/new`, "0 0 two"},
 		{"a project in a dot entry", `mkdir -p ~/.agent/trees/b; cp a ~/.agent; cp a ~/.agent/trees/b
 			mv ~/project ~/.agent/trees; cd ~/.agent/trees/project; strict cat ../../a ../b/a`, "one 1"},
-		{"--show-secrets shows all", withFolder + "strict --show-secrets cat ~/lib/a", "code 0"},
+		{"--show-secrets shows all", withFolder + "for all in true ~; do strict --show-secrets=$all cat ~/lib/a; done", "code 0 code 0"},
 	})
 }
 
