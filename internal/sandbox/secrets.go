@@ -148,7 +148,7 @@ func (c *Command) judgeFiles() secrets.Known {
 		}
 		return secrets.Secret
 	}
-	isJudged := func(r plan.Row) bool { return r.Preset && !r.IsPublic && s.dataAt(r.Path) == "" && !r.IsData }
+	isJudged := func(r plan.Row) bool { return r.Preset && !r.IsPublic && !r.IsData && s.dataAt(r.Path) == "" }
 	var unknown []string
 	for _, r := range s.Hidden {
 		if (r.OnlyFile || s.CanWrite(r.Path)) && isJudged(r) && isSecret(r) && judge(r) != secrets.Public {

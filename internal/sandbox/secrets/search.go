@@ -48,8 +48,11 @@ var downloads = map[string][]string{
 	"modules":       {"../../.terraform/modules/modules.json"},
 }
 
-// mostThreads bounds the threads of a search. More would only wait for the kernel's locks.
-const mostThreads = 8
+const (
+	mostThreads = 8 // of a search
+	// sharedLevels are the levels of a tree whose directories another thread may take. A deeper one is rarely worth it.
+	sharedLevels = 2
+)
 
 // Search collects the files of projects that can have secrets.
 type Search struct {
@@ -72,7 +75,7 @@ func (s *Search) Run(given, files []string) error {
 				s.addFile(filepath.Split(path))
 			}
 			for _, path := range slices.Concat(s.Own, given) {
-				s.addTree(path)
+				s.addTree(path, 0)
 			}
 			return nil
 		})
@@ -83,7 +86,7 @@ func (s *Search) Run(given, files []string) error {
 }
 
 // addTree looks at a file, or into a directory. It leaves a subdirectory to another thread if one is free.
-func (s *Search) addTree(path string) {
+func (s *Search) addTree(path string, level int) {
 	if isDownload(path) && !slices.Contains(s.Own, path) {
 		return
 	}
@@ -103,9 +106,13 @@ func (s *Search) addTree(path string) {
 			continue
 		}
 		dir := filepath.Join(path, e.Name())
-		aside := func() error { return s.AsUser(func() error { s.addTree(dir); return nil }) }
-		if !slices.Contains(s.Own, dir) && !s.threads.TryGo(aside) {
-			s.addTree(dir)
+		aside := func() error { return s.AsUser(func() error { s.addTree(dir, level+1); return nil }) }
+		if slices.Contains(s.Own, dir) {
+			continue
+		}
+		isTaken := level < sharedLevels && s.threads.TryGo(aside)
+		if !isTaken {
+			s.addTree(dir, level+1)
 		}
 	}
 }
