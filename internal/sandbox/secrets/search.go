@@ -174,12 +174,16 @@ func (s *Search) reachable(path string) string {
 }
 
 func isDownload(dir string) bool {
-	if strings.Contains(filepath.Base(dir), "@v") { // a module of Go, in a cache of any name
+	name := filepath.Base(dir)
+	if strings.HasPrefix(name, "go1.") { // a toolchain of golang.org/dl
+		return fspath.Exists(dir + "/.unpacked-success")
+	}
+	if strings.Contains(name, "@v") { // a module of Go, in a cache of any name
 		return slices.ContainsFunc(fspath.Upwards(dir), func(cache string) bool {
 			return fspath.Exists(cache + "/cache/download")
 		})
 	}
-	return slices.ContainsFunc(downloads[filepath.Base(dir)], func(marker string) bool {
+	return slices.ContainsFunc(downloads[name], func(marker string) bool {
 		base := dir
 		for strings.HasPrefix(marker, "../") {
 			base, marker = filepath.Dir(base), marker[len("../"):]

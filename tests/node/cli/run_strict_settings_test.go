@@ -38,6 +38,8 @@ func (d desk) testSettingsFiles(t *testing.T) {
 				echo API_KEY=fixture > $dir/a/.env; strict true; install -D a $marker; strict true
 			done`, "125 0 125 0 125 0 125 0"},
 		{"Go's cache under any name", `mkdir -p c/a@v1.0.0 c/cache/download; echo API_KEY=fixture > c/a@v1.0.0/.env; strict true`, "0"},
+		{"Go's own download of a toolchain", `mkdir go1.27; echo API_KEY=fixture > go1.27/.env; strict true
+			: > go1.27/.unpacked-success; strict true`, "125 0"},
 		{"a name or a marker alone", `for dir in a@v2 web/.git index.crates.io-1 src; do
 			mkdir -p $dir; : > $dir/modules.txt; echo API_KEY=SECRET > $dir/.env
 			strict true; rm -r $dir; done`, "125 125 125 125"},
