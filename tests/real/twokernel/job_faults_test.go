@@ -132,6 +132,14 @@ mv ../.env .; job -- true 2> err; echo $?; grep -c "'--show-secrets=.env' -- tru
 			"GH_TOKEN\n/.env\n125\n1",
 		},
 		{
+			"only the given folders",
+			`mkdir -p code/app code/lib code/other code/tool/bin; cd code; echo A=SECRET > lib/.env; echo MODE=dark > app/.env
+for d in lib other tool; do echo $d > $d/a; done; cp /bin/sh tool/bin; chown -R 65534 .; chmod -R a+rX .; cd app
+LIB=../lib job -- ../tool/bin/sh -c 'cat ../*/a ../other/a ../lib/.env .env 2>&1 | sed "s/.*: //"' 2> err
+grep -c 'hidden from.*app/.env.*lib/.env' err`,
+			"lib\ntool\nPermission denied\nPermission denied\nPermission denied\n1",
+		},
+		{
 			"the user's groups count",
 			`echo crew:x:4242:nobody >> /etc/group; echo for the crew > file; chown 0:4242 file; chmod 640 file
 mkdir -m 770 crews; chown 0:4242 crews; echo for root > roots; chmod 640 roots
