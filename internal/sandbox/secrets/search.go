@@ -16,16 +16,22 @@ import (
 	"mknet/internal/text/lazyre"
 )
 
+const templateWords = `example|sample|template|dist|defaults|schema`
+
 var (
-	// settingsFile also matches an editor's copies.
-	settingsFile = lazyre.New(`^#?\.env(rc)?([-._].+|[~#])?$|\.(env|tfvars)(\.(json|local|bak|swp)|~)?$`)
-	template     = lazyre.New(`(^|[-._])(example|sample|template|dist|defaults|schema)\b`)
+	settingsFile = lazyre.New(`^#?\.env(rc)?([-._].+|#)?$|` +
+		`\.(env|tfvars)([-._](json|local|test|(prod|dev|stag)[a-z]*|` + templateWords + `))?$`)
+	template = lazyre.New(`(^|[-._])(` + templateWords + `)\b`)
+	// copyEnds end the name of a backup, or of an editor's copy.
+	copyEnds = []string{"~", ".bak", ".backup", ".old", ".orig", ".save", ".swp"}
 	// toolSettings are redacted like the settings in the home, because their tools ignore a file that is closed.
 	toolSettings = []string{".npmrc", ".yarnrc.yml", ".pypirc", "go.env"}
 	// secretEnds end the names of files that are secrets as a whole.
-	secretEnds = []string{".tfstate", ".tfstate.backup", ".netrc", ".p12", ".pfx", ".jks", ".keystore"}
+	secretEnds = []string{".tfstate", ".netrc", "_netrc", ".p12", ".pfx", ".jks", ".keystore"}
 	// keyEnds end the names of files that may be private keys.
 	keyEnds = []string{".pem", ".key", ".p8", ".ppk", ".asc", "_rsa", "_dsa", "_ecdsa", "_ed25519"}
+	// keyWords are parts of such names. Google's keys are JSON files.
+	keyWords = []string{"key", "credential", "account", "adminsdk"}
 	// keyMarks are those of PEM, OpenPGP, PuTTY and age.
 	keyMarks = []string{"PRIVATE KEY-----", "PRIVATE KEY BLOCK-----", "PuTTY-User-Key-File", "AGE-SECRET-KEY-1"}
 )
@@ -37,15 +43,15 @@ var downloads = map[string][]string{
 	"node_modules": {
 		".package-lock.json", ".modules.yaml", ".yarn-integrity", ".yarn-state.yml", "../bun.lock*", "npm/package.json",
 	},
-	"vendor":        {"modules.txt", "composer/installed.json", "*/.cargo-checksum.json"},
-	"site-packages": {"*.dist-info/RECORD"},
-	"mod":           {"cache/download"},          // Go
-	"go-build":      {"trim.txt"},                // Go
-	"registry":      {"cache/index.crates.io-*"}, // cargo
-	"gems":          {"../specifications/*.gemspec"},
-	"pkgs":          {"urls.txt"},                 // conda
-	"Cellar":        {"*/*/INSTALL_RECEIPT.json"}, // Homebrew
-	"modules":       {"../../.terraform/modules/modules.json"},
+	"vendor":             {"modules.txt", "composer/installed.json", "*/.cargo-checksum.json"},
+	"site-packages":      {"*.dist-info/RECORD"},
+	"mod":                {"cache/download"},          // Go
+	"go-build":           {"trim.txt"},                // Go
+	"registry":           {"cache/index.crates.io-*"}, // cargo
+	"gems":               {"../specifications/*.gemspec"},
+	"pkgs":               {"urls.txt"},                 // conda
+	"Cellar":             {"*/*/INSTALL_RECEIPT.json"}, // Homebrew
+	".terraform/modules": {"modules.json"},
 }
 
 const (
@@ -126,19 +132,37 @@ func (s *Search) add(rows ...plan.Row) {
 // addFile adds a row for a file if its name, in any case, suggests a secret.
 func (s *Search) addFile(dir, file string) {
 	row := func() plan.Row { return projectRow(s.reachable(filepath.Join(dir, file))) }
-	name := strings.ToLower(file)
+	name := originalOf(strings.ToLower(file))
 	maySetValues := strings.Contains(name, ".env") || strings.Contains(name, ".tfvars") // spares most names the patterns
 	switch {
 	case slices.Contains(toolSettings, name):
 		s.add(ifSecret(row())...)
-	case maySetValues && (settingsFile.MatchString(name) || template.MatchString(name)):
+	case maySetValues && settingsFile.MatchString(name):
 		settings := row()
 		settings.IsSettings = true
 		settings.IsDoubtful = template.MatchString(name) // its secrets are most likely made up
 		s.add(settings)
 	case hasEnd(name, secretEnds) || mayBeKey(name) && isKey(row().Path):
 		s.add(row())
+	case strings.HasSuffix(file, ".pub"): // ssh-keygen writes it beside a key of any name
+		private := row()
+		private.Path = strings.TrimSuffix(private.Path, ".pub")
+		if isKey(private.Path) {
+			s.add(private)
+		}
 	}
+}
+
+// originalOf returns the name of the file that a backup was made of, or else the name itself.
+func originalOf(name string) string {
+	if !hasEnd(name, copyEnds) {
+		return name
+	}
+	name = name[:strings.LastIndexAny(name, ".~")]
+	if rest, isDated := strings.CutSuffix(strings.TrimRight(name, "0123456789"), "."); isDated { // as Terraform's are
+		return rest
+	}
+	return name
 }
 
 func hasEnd(name string, ends []string) bool {
@@ -152,8 +176,9 @@ func hasEnd(name string, ends []string) bool {
 
 // mayBeKey selects the files that are worth a read.
 func mayBeKey(name string) bool {
-	isData := slices.Contains([]string{"", ".txt", ".json", ".bak"}, filepath.Ext(name))
-	hasHint := isData && (strings.HasPrefix(name, "id_") || strings.Contains(name, "key"))
+	isData := slices.Contains([]string{"", ".txt", ".json"}, filepath.Ext(name))
+	isInName := func(word string) bool { return strings.Contains(name, word) }
+	hasHint := isData && (strings.HasPrefix(name, "id_") || slices.ContainsFunc(keyWords, isInName))
 	return hasHint || hasEnd(name, keyEnds)
 }
 
@@ -182,6 +207,9 @@ func isDownload(dir string) bool {
 		return slices.ContainsFunc(fspath.Upwards(dir), func(cache string) bool {
 			return fspath.Exists(cache + "/cache/download")
 		})
+	}
+	if filepath.Base(filepath.Dir(dir)) == ".terraform" {
+		name = ".terraform/" + name
 	}
 	return slices.ContainsFunc(downloads[name], func(marker string) bool {
 		base := dir
