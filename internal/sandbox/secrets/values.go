@@ -19,19 +19,22 @@ const (
 	Secret
 )
 
+// stage can end a name, as in DB_PASS_PROD.
+const stage = `(_(PROD|DEV|TEST|STAG)[A-Z]*)?$`
+
 // passwordWords end the name of a secret that a person chooses, so that it can be a small number.
-const passwordWords = `(PASS(W[A-Z]*|PHRASE|CODE)?|PWD?|PIN)\d*$`
+const passwordWords = `(PASS(W[A-Z]*|PHRASE|CODE)?|PWD?|PIN)\d*` + stage
 
 var (
 	// secretName and publicName serve variables and files alike.
-	secretName = lazyre.New(`(?i)TOKEN($|_)|SECRET|PASSW|PASSPHRASE|CREDENTIAL|(API|PRIVATE)KEY|WEBHOOK|` +
+	secretName = lazyre.New(`(?i)TOKEN\d*($|_)|SECRET|PASSW|PASSPHRASE|CREDENTIAL|(API|PRIVATE|ACCESS)KEY|WEBHOOK|` +
 		`(^|_)(KEY|PASS|PWD?|PAT|JWT)\d*($|_)|_AUTH_(CONFIG|IDENT)$|^(BW|OP)_SESSION|` +
-		`(KEYS?|TOKENS?|AUTH|CREDS|SALT|PEPPER|SEED|MNEMONIC)\d*$|` + passwordWords)
+		`(KEYS?|TOKENS?|AUTH|CREDS|SALT|PEPPER|SEED|MNEMONIC|AUTHORIZATION|BEARER|COOKIE)\d*$|` + passwordWords)
 	// publicName matches the exceptions: keys that open nothing, the names of servers, and words that only end alike.
 	publicName = lazyre.New(`(?i)(^|_)(CACHE|SORT|PARTITION|PUBLIC)_KEY$|^GIT_CONFIG_KEY_|` +
 		`_(HOST|PORT|ENDPOINT|ADDR|REGION)$|ENDPOINT_URL|(VAULT|DATABASE|DB|REGISTRY|INDEX)_UR[LI]$|` +
-		`^(OLD)?PWD$|(ASK|BY)PASS$|(HASH|RANDOM_)SEED$|MAX_\w*TOKENS$`)
-	passwordName = lazyre.New(`(?i)` + passwordWords + `|_(PASS(W[A-Z]*)?|PWD?)_(PROD|DEV|TEST|STAG)[A-Z]*$`)
+		`^(OLD)?PWD$|(ASK|BY)PASS` + stage + `|(HASH|RANDOM_)SEED$|MAX_\w*TOKENS$`)
+	passwordName = lazyre.New(`(?i)` + passwordWords)
 	// placeName ends the name of a setting that only says where a secret is.
 	placeName = lazyre.New(`(?i)_(PATH|FILE|DIR)$`)
 
