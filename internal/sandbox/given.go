@@ -27,6 +27,7 @@ type given struct {
 	*layout
 	searched []string
 	shown    []string // symbolic links on the way to these, and the places to which dot entries have moved
+	refused  []string // the folders to which only a link in the project leads
 }
 
 // findGiven follows the flags, the variables, the home's dot entries and the project's git. allowed are the variables
@@ -71,6 +72,7 @@ func (g *given) follow(path string) string {
 	resolution, err := fspath.ResolveLinks(path)
 	for _, step := range resolution.Steps {
 		if step.IsLink && fspath.WithinAny(step.Path, g.own) {
+			g.refused = append(g.refused, g.folderOf(resolution.End))
 			return ""
 		}
 		if step.IsLink && g.isData(step.Path) {
@@ -126,9 +128,12 @@ func (c *Command) pathsOfVariables(allowed []string) (paths []string) {
 			paths = append(paths, filepath.SplitList(value)...)
 		}
 	}
+	for i, path := range paths {
+		paths[i], _, _ = strings.Cut(strings.ReplaceAll(path, "/?", "/*"), "/*") // as in CLASSPATH and LUA_PATH
+	}
 	return slices.DeleteFunc(paths, func(path string) bool {
 		isHostOfURL := strings.HasPrefix(path, "//") && !strings.HasPrefix(path, "///")
-		return isHostOfURL || !filepath.IsAbs(path) && !strings.HasPrefix(path, "..")
+		return isHostOfURL || !filepath.IsAbs(path) && !strings.HasPrefix(filepath.Clean(path), "..")
 	})
 }
 

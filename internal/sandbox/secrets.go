@@ -68,6 +68,9 @@ func (c *Command) HideSecrets(allowed, options []string) error {
 	}
 	g := c.findGiven(allowed, options)
 	s.Hidden = append(s.Hidden, g.hiddenRows(slices.Concat(g.searched, g.shown, s.Revealed))...)
+	s.Unreached = fspath.Outermost(slices.DeleteFunc(g.refused, func(path string) bool {
+		return s.dataAt(path) == "" || fspath.HoldsAny(path, []string{g.home, g.project}) || !fspath.Exists(path)
+	}))
 	g.searched = slices.DeleteFunc(g.searched, func(path string) bool { return fspath.WithinAny(path, named) })
 	rows, err := c.findSecrets(g)
 	if err != nil {

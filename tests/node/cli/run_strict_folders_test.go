@@ -32,6 +32,10 @@ func (d desk) testGivenFolders(t *testing.T) {
 			CFLAGS="-O2 -I$HOME/lib" sees; PATH=$PATH:~/lib/bin sees; LINKS=file://$HOME/lib sees`,
 			"code 0 code 0 code 0 code 0 code 0",
 		},
+		{"other forms of a path", withFolder + `A=./../lib sees; CLASSPATH="$HOME/lib/*" sees`, "code 0 code 0"},
+		{"a link in the project is named", withFolder + `rm ~/lib/x/y/.env; mkdir bin; cp a ~/lib/bin; ln -s ~/lib/bin/a bin
+			PATH=$PWD/bin:$PATH sees; says 'command: ~/lib\. To pass'; : > $said
+			PATH=$PWD/bin:$PATH sees --show-secrets=~/lib; silent`, "0 code 0"},
 		{"variables that give nothing", withFolder + `(cd ~/lib; cd ../project; export OLDPWD; sees); ALL=~:/:$top sees
 			URL=http:/$HOME/lib sees
 			TOKEN_FILE=~/lib/a sees; TOKEN_FILE=~/lib/a sees --allow-env TOKEN_FILE`, "0 0 0 0 code 0"},

@@ -51,7 +51,7 @@ func hiddenOf(c *sandbox.Command) (hidden report.Hidden) {
 		hidden.Variables = append(hidden.Variables, word)
 	}
 	settings := c.Strict.HiddenSettings()
-	for _, path := range settings {
+	for _, path := range slices.Concat(c.Strict.Unreached, settings) {
 		hidden.Settings = append(hidden.Settings, wordFor(c, path))
 	}
 	for _, path := range c.Strict.HiddenPaths() {
