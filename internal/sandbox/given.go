@@ -27,7 +27,7 @@ type given struct {
 	*layout
 	searched []string
 	shown    []string // symbolic links on the way to these, and the places to which dot entries have moved
-	refused  []string // the folders to which only a link in the project leads
+	refused  []string // the folders to which only a link or an editable install in the project leads
 }
 
 // findGiven follows the flags, the variables, the home's dot entries and the project's git. allowed are the variables
@@ -59,6 +59,10 @@ func (c *Command) findGiven(allowed, options []string) *given {
 		} else if g.isData(path) {
 			g.shown = append(g.shown, path)
 		}
+	}
+	active := []string{c.Env.Get("VIRTUAL_ENV"), c.Env.Get("CONDA_PREFIX")}
+	for _, dir := range append(active, g.project+"/.venv", g.project+"/venv") {
+		g.addEditable(dir)
 	}
 	g.searched = fspath.Outermost(g.searched)
 	return g

@@ -19,7 +19,7 @@ import (
 const templateWords = `example|sample|template|dist|defaults|schema`
 
 var (
-	settingsFile = lazyre.New(`^#?\.env(rc)?([-._].+|#)?$|` +
+	settingsFile = lazyre.New(`^#?\.(env(rc)?|flaskenv|dev\.vars)([-._].+|#)?$|` +
 		`\.(env|tfvars)([-._](json|local|test|(prod|dev|stag)[a-z]*|` + templateWords + `))?$`)
 	template = lazyre.New(`(^|[-._])(` + templateWords + `)\b`)
 	// copyEnds end the name of a backup, or of an editor's copy.
@@ -133,11 +133,11 @@ func (s *Search) add(rows ...plan.Row) {
 func (s *Search) addFile(dir, file string) {
 	row := func() plan.Row { return projectRow(s.reachable(filepath.Join(dir, file))) }
 	name := originalOf(strings.ToLower(file))
-	maySetValues := strings.Contains(name, ".env") || strings.Contains(name, ".tfvars") // spares most names the patterns
+	maySetValues := strings.Contains(name, "env") || strings.Contains(name, "vars") // spares most names the patterns
 	switch {
 	case slices.Contains(toolSettings, name):
 		s.add(ifSecret(row())...)
-	case maySetValues && settingsFile.MatchString(name):
+	case maySetValues && settingsFile.MatchString(name), strings.Contains(dir+"/", "/.envs/.") && file[0] == '.':
 		settings := row()
 		settings.IsSettings = true
 		settings.IsDoubtful = template.MatchString(name) // its secrets are most likely made up

@@ -13,7 +13,7 @@ import (
 func TestSearchKnowsFilesByTheirNames(t *testing.T) {
 	secret := strings.Fields(`prod.env.old app.env.production a.tfvars.backup a.tfvars.example .env~ .env.swp _netrc
 		a.tfstate.backup a.tfstate.1700000000.backup id_rsa.old server.pem.bak service-account.json deploy
-		infra/modules/db/a.tfvars`)
+		infra/modules/db/a.tfvars .flaskenv .dev.vars .dev.vars.staging .envs/.production/.postgres`)
 	other := strings.Fields(`deploy.pub lone.pub app.env.schema.ts jest.environment-defaults.js notes.bak
 		.terraform/modules/modules.json .terraform/modules/vpc/a.tfvars`)
 	dir := t.TempDir()

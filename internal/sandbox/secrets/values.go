@@ -40,6 +40,8 @@ var (
 
 	switchValue = lazyre.New(`^((?i:true|false|yes|no|on|off|null|none)|[01]|\$\{\w+\})?$`)
 	smallNumber = lazyre.New(`^-?\d{1,5}(\.\d{1,3})?$`)
+	// wordAndNumber matches a password as people choose it, such as Summer2026.
+	wordAndNumber = lazyre.New(`[[:alpha:]]{4}[[:punct:]]?\d`)
 	// syllables matches letters and digits as people write them, and hardly any random ones.
 	syllables = lazyre.New(`^([a-z]*([A-Z]{1,5}[a-z]{2,}|[A-Z][a-z])*[A-Z]{0,5}|[A-Z]+)` +
 		`(\d{1,6}([a-z]{1,2}\d?|[A-Z]{1,2})?)?$|^\d+[a-z]*$`)
@@ -109,6 +111,8 @@ func (k Known) judgeLine(line string) Verdict {
 		switch {
 		case isRandom(rest) || redactFile("", rest) != rest || redactScript(rest) != rest:
 			return Secret
+		case isComment && slices.ContainsFunc(strings.Fields(rest), hintsAtSecret):
+			return Doubtful
 		case isComment:
 			return Public
 		case !strings.Contains(rest, " ") && IsSecretName(rest):
@@ -128,6 +132,9 @@ func (k Known) judgeLine(line string) Verdict {
 	}
 	return max(Doubtful, comment)
 }
+
+// hintsAtSecret reports whether a word of a comment names a secret, or may be a password.
+func hintsAtSecret(word string) bool { return IsSecretName(word) || wordAndNumber.MatchString(word) }
 
 // linesOf returns the lines that have text, without the space around it.
 func linesOf(text string) (lines []string) {

@@ -38,7 +38,7 @@ func TestLinesOfSettingsFiles(t *testing.T) {
 			"JAVA_OPTS=-Xmx512m -XX:+UseG1GC -XX:MaxRAMPercentage=75 -XX:+HeapDumpOnOutOfMemoryError",
 			"PROJECT=myshop2go", "TYPE=t3.2xlarge", "API_KEY=$(pass show shop)", "BYPASS_TESTS=all", "ID=internationalization",
 			"DB=hunter2", "LOGIN=admin:dark", "URL=https://a.test/?sig=dark", "WORDS=correct horse battery staple",
-			"PEM=\"\ndark\n\"",
+			"PEM=\"\ndark\n\"", "# the password is dark", "# admin / Summer2026",
 		},
 		Secret: {
 			"DB_PASSWORD=dark", "DB_PASSWORD=1234", "PIN=1234", "DBPASS=dark", "apiToken=dark", "API_KEY=12345678", "SALT=dark",

@@ -52,6 +52,10 @@ func (d desk) testGivenFolders(t *testing.T) {
 		{"a virtual environment", `mkdir -p ~/python/bin; cp /usr/bin/python3 ~/python/bin; ~/python/bin/python3 -m venv --without-pip ~/v/a
 			echo 'print("dep")' > $(echo ~/v/a/lib/*/site-packages)/dep.py
 			strict ~/v/a/bin/python -m dep; . ~/v/a/bin/activate; strict python -m dep; silent`, "dep 0 dep 0"},
+		{"an editable install", withFolder + `rm ~/lib/x/y/.env; echo 'print("dep")' > ~/lib/dep.py
+			for v in ~/v .venv; do python3 -m venv --without-pip $v; echo ~/lib > $(echo $v/lib/*/site-packages)/dep.pth; done
+			strict true; says 'command: ~/lib\. To pass'; rm -r .venv; : > $said
+			. ~/v/bin/activate; strict python -Bm dep; silent`, "0 dep 0"},
 		{"a toolchain's own files", withFolder + `rm ~/lib/x/y/.env; echo GOTOOLCHAIN=auto > ~/lib/go.env
 			ssh-keygen -qN '' -t ed25519 -f ~/lib/x/test.key; mkdir ~/.pkgs; ln ~/lib/x/test.key ~/.pkgs
 			PATH=~/lib/bin:$PATH strict sh -c 'cat ~/lib/go.env; ! cat ~/lib/x/test.key'; silent`, "GOTOOLCHAIN=auto 0"},
