@@ -20,8 +20,14 @@ import (
 // the layout cannot change.
 type Count struct {
 	Packets, Bytes uint64 // since the endpoint's ADD
-	ByShim         bool   // the present shim keeps the count; otherwise mknetd must use the TUN's counter
-	_              [7]byte
+
+	// If neither is set, mknetd must use the TUN's counter.
+	ByShim    bool // the present shim has mapped the file
+	ByReports bool // mknetd copies the reports of a shim without the mapping
+	_         [6]byte
+
+	// The part of the totals that those reports lack.
+	EarlierPackets, EarlierBytes uint64
 }
 
 const fileBytes = int(unsafe.Sizeof(Count{}))
@@ -42,12 +48,14 @@ func Read(path string) Count {
 			return Count{}
 		}
 	}
-	first, second := readings[0], readings[1]
-	return Count{Packets: min(first.Packets, second.Packets), Bytes: min(first.Bytes, second.Bytes), ByShim: second.ByShim}
+	count := readings[1]
+	count.Packets = min(count.Packets, readings[0].Packets)
+	count.Bytes = min(count.Bytes, readings[0].Bytes)
+	return count
 }
 
-// Raise gives a file at least these totals, sets ByShim, and lets this user write it. It creates a missing file.
-// It writes only after a change, so the totals that a shim has read from its mapping never disturb that shim.
+// Raise gives a file at least these totals, sets the other fields, and lets this user write it. It creates a missing
+// file. It writes only after a change, so the totals that a shim has read from its mapping never disturb that shim.
 func Raise(path string, to Count, uid int) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o711); err != nil {
 		return err

@@ -93,7 +93,7 @@ func (l *ledger) advance(ep endpoint.Endpoint, s sample) {
 		l.TakenDrops += l.Drops - min(l.Drops, drops)
 	}
 	switch {
-	case s.sentOn.ByShim:
+	case s.sentOn.ByShim, s.sentOn.ByReports:
 		received = count{Packets: s.sentOn.Packets, Bytes: s.sentOn.Bytes}
 	case ep.Mode.HasShim() && before.At != 0: // only the growth counts, because Taken has the drops of earlier shims
 		received = l.Received.Plus(received.Minus(before.Taken.Plus(before.Hidden)))

@@ -35,9 +35,18 @@ func (m *Meter) HandOver(ctx context.Context, ep endpoint.Endpoint, to endpoint.
 	return path
 }
 
-// Reported keeps the count for a shim that has not mapped its file. Such a shim continues the totals that it has read
-// from mknetd.
+// Reported keeps the count for a shim that has not mapped its file. The shim's totals may be below the endpoint's, for
+// example if it has begun at 0 after a restart of mknetd. So its first report sets the difference.
 func (m *Meter) Reported(gen endpoint.Generation, c api.Counters, shim endpoint.Process) {
-	reported := rxcount.Count{Packets: c.TxPackets, Bytes: c.TxBytes, ByShim: true}
-	_ = rxcount.Raise(m.countFile(gen), reported, int(shim.UID)) // HandOver has logged the cause
+	path := m.countFile(gen)
+	file := rxcount.Read(path)
+	if !file.ByShim && !file.ByReports {
+		// The ledger's lock could deadlock here, because its holder waits for Config.Report. An old total only lags.
+		_, l, _ := m.ledgerLocked(gen)
+		earlier := l.Received.Minus(count{Packets: c.TxPackets, Bytes: c.TxBytes})
+		file = rxcount.Count{ByReports: true, EarlierPackets: earlier.Packets, EarlierBytes: earlier.Bytes}
+	}
+	file.Packets = file.EarlierPackets + c.TxPackets
+	file.Bytes = file.EarlierBytes + c.TxBytes
+	_ = rxcount.Raise(path, file, int(shim.UID)) // HandOver has logged the cause
 }
