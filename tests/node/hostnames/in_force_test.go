@@ -170,6 +170,22 @@ func TestLookupsOfTheRelay(t *testing.T) {
 	})
 }
 
+// A resolver that starts during an outage must not take the host for one without DNS.
+func TestOutageOfDNSOutlastsTheResolver(t *testing.T) {
+	c := newCompany(t, innerProxy)
+	c.serveProxy(t, c.Internet)
+	c.resolver = c.StartNames(t)
+	w := c.workload(t, "box", "*.corp.test:22")
+	c.awaitReady(t)
+	askProxy(t, w, innerProxy, "wiki.corp.test:22").isRefused(t)
+	c.Doctor(t, "names") // it asks the worker for a report
+	c.change(func() { c.ignores = func(string) bool { return true } })
+	netlab.Must(t, c.resolver.Stop())
+	c.resolver = c.StartNames(t)
+	c.awaitReady(t)
+	askProxy(t, w, innerProxy, "wiki.corp.test:22").gets(t, http.StatusServiceUnavailable)
+}
+
 func TestAnswersOfTheProxy(t *testing.T) {
 	c := newCompany(t, innerProxy)
 	c.StartNames(t)

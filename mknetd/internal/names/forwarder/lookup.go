@@ -1,6 +1,7 @@
 package forwarder
 
 import (
+	"net/netip"
 	"slices"
 	"time"
 
@@ -40,14 +41,23 @@ func (f *Forwarder) LookUp(name string, kind dns.Type) (Answer, Result) {
 	return readAnswer(reply, records), Answered
 }
 
-// Probe asks each server whether it is alive, so that WasUp can tell a server that is down from one that never was up.
-func (f *Forwarder) Probe() {
+// Probe asks each server whether it is alive, so that WereUp can tell a server that is down from one that never was
+// up. earlier is a former result of WereUp.
+func (f *Forwarder) Probe(earlier []netip.AddrPort) {
 	for _, s := range *f.servers.Load() {
+		if slices.Contains(earlier, s.address) {
+			s.wasUp.Store(true)
+		}
 		s.probe()
 	}
 }
 
-// WasUp reports whether a server has ever answered a probe.
-func (f *Forwarder) WasUp() bool {
-	return slices.ContainsFunc(*f.servers.Load(), func(s *server) bool { return s.wasUp.Load() })
+// WereUp returns the servers that have ever answered a probe.
+func (f *Forwarder) WereUp() (all []netip.AddrPort) {
+	for _, s := range *f.servers.Load() {
+		if s.wasUp.Load() {
+			all = append(all, s.address)
+		}
+	}
+	return all
 }

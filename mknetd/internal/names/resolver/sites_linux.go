@@ -118,7 +118,7 @@ func (s sites) describe(host string, l siteLookup) targets.Site {
 	}
 	isSilent := l.late && s.forwarder.Silent() != nil
 	isRefusing := !l.late && slices.Contains(l.results, forwarder.Unanswered)
-	if (isSilent || isRefusing) && s.forwarder.WasUp() {
+	if (isSilent || isRefusing) && len(s.forwarder.WereUp()) > 0 {
 		return targets.Site{Failure: "the host's DNS servers are down"}
 	}
 	site.Unanswered = !slices.Equal(l.results, []forwarder.Result{forwarder.Answered, forwarder.Answered})

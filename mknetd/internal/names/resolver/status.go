@@ -65,7 +65,8 @@ type request struct {
 type report struct {
 	Number         uint64 // of the request; 0: none
 	Current, Fresh []Problem
-	Counts         counts // since the last report
+	Counts         counts           // since the last report
+	WereUp         []netip.AddrPort // the DNS servers that have ever answered
 }
 
 // status is what the parent knows about the resolver's state.

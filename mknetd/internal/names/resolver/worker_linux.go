@@ -69,7 +69,7 @@ func Work() error {
 	}
 	var queries tally
 	f := &forwarder.Forwarder{Admit: g.admit, Rate: o.Rate, Count: queries.count}
-	g.setServers(f, o.Servers)
+	g.setServers(f, o.Servers, o.WereUp)
 
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -77,7 +77,7 @@ func Work() error {
 	go func() { // ends with the process
 		for r := (request{}); fromParent.Decode(&r) == nil; r = (request{}) {
 			if r.Servers != nil {
-				g.setServers(f, r.Servers)
+				g.setServers(f, r.Servers, f.WereUp())
 			} else {
 				wanted <- r.Report
 			}
@@ -100,10 +100,10 @@ func Work() error {
 	return all.Wait()
 }
 
-func (g *gate) setServers(f *forwarder.Forwarder, servers []netip.AddrPort) {
+func (g *gate) setServers(f *forwarder.Forwarder, servers, wereUp []netip.AddrPort) {
 	f.SetServers(servers)
 	if len(g.Proxy) > 0 {
-		f.Probe()
+		f.Probe(wereUp)
 	}
 }
 
@@ -130,12 +130,12 @@ func sendReports(ctx context.Context, wanted <-chan uint64, f *forwarder.Forward
 	for number := uint64(0); ; {
 		found.note(aboutRestore, g.writer.Restore())
 		// Behind a proxy, a host can do without DNS.
-		if servers := f.Silent(); servers != nil && (len(g.Proxy) == 0 || f.WasUp()) {
+		if servers := f.Silent(); servers != nil && (len(g.Proxy) == 0 || len(f.WereUp()) > 0) {
 			found.add(aboutServers, Problem{Kind: Silent, Text: fmt.Sprint("no DNS server replies: ", servers)})
 		} else {
 			found.solve(aboutServers, netip.Addr{})
 		}
-		r := report{Number: number, Counts: queries.take()}
+		r := report{Number: number, Counts: queries.take(), WereUp: f.WereUp()}
 		r.Current, r.Fresh = found.take()
 		_ = toParent.Encode(r) // then the parent has let us go
 		select {
