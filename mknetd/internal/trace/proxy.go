@@ -32,6 +32,9 @@ func (t *Tracer) tryProxy(
 			return direct, directErr
 		}
 	}
+	if name == "" && !j.To.IsGlobalUnicast() { // for the proxy, a link-local address is another machine
+		return direct, directErr
+	}
 	cause := cmp.Or(direct.Because, fmt.Sprint(directErr))
 	j.To = proxy.Addr()
 	j.Port = proxy.Port()

@@ -186,6 +186,17 @@ func TestOutageOfDNSOutlastsTheResolver(t *testing.T) {
 	askProxy(t, w, innerProxy, "wiki.corp.test:22").gets(t, http.StatusServiceUnavailable)
 }
 
+// The proxy would take a link-local address for one of its own link.
+func TestTraceFindsNoProxyToALinkLocalAddress(t *testing.T) {
+	c := newCompany(t, innerProxy)
+	c.serveProxy(t, c.Internet)
+	c.StartNames(t)
+	c.workload(t, "box", "ok.test")
+	c.awaitReady(t)
+	c.BootWorkload(t, "tap", "free", nil)
+	c.WantTrace(t, "free", mockMetadata+":80", "no: ")
+}
+
 func TestAnswersOfTheProxy(t *testing.T) {
 	c := newCompany(t, innerProxy)
 	c.StartNames(t)
