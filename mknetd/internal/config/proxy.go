@@ -48,7 +48,7 @@ func plainProxy(text string) (plain, fault string) {
 		return "", "must be a plain HTTP proxy, because mknet must read its requests"
 	case port == 0 || port > 65535, notAddress != nil && (notName != nil || strings.Contains(name, "*")):
 		return "", form
-	case address.IsLoopback(), notAddress != nil && namesLoopback(name):
+	case address.IsLoopback(), notAddress != nil && NamesLoopback(name):
 		return "", ErrLoopbackProxy.Error()
 	case notAddress == nil && (!address.IsGlobalUnicast() || address.Zone() != ""):
 		return "", "must be an address that a workload can reach, and so no unspecified, multicast or link-local one"
@@ -58,9 +58,9 @@ func plainProxy(text string) (plain, fault string) {
 	return net.JoinHostPort(name, fmt.Sprint(port)), ""
 }
 
-// namesLoopback reports whether a name has only loopback addresses, as Debian gives one to the host's own name. It
+// NamesLoopback reports whether a name has only loopback addresses, as Debian gives one to the host's own name. It
 // reads only /etc/hosts, so that no DNS server can delay a command or keep mknetd from starting.
-func namesLoopback(name string) bool {
+func NamesLoopback(name string) bool {
 	noDNS := func(context.Context, string, string) (net.Conn, error) { return nil, errors.ErrUnsupported }
 	addresses, err := (&net.Resolver{Dial: noDNS}).LookupNetIP(context.Background(), "ip", name)
 	onlyLoopback := err == nil && len(slices.DeleteFunc(addresses, netip.Addr.IsLoopback)) == 0

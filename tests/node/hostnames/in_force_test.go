@@ -280,6 +280,10 @@ func TestJobDoesNotOpenAnUnknownProxy(t *testing.T) {
 		{innerProxy + ":3128", "--audit --deny bad.test", false},
 		{"127.0.0.1:3128", "--allow localhost:3128", false},
 		{"127.0.0.1:3128", "--allow localhost:5432", true},
+		{"cntlm.localhost:3128", "--allow localhost:3128", false},
+		{"127.1:3128", "--allow localhost:3128", false},
+		{innerProxy, "--allow 10.0.0.0/8:1080", false}, // curl's default port
+		{innerProxy, "--allow 10.0.0.0/8:22", true},
 	} {
 		t.Setenv("https_proxy", "http://"+try.proxy)
 		args := append([]string{"run", "--config", c.Config, "--user", "nobody"}, strings.Fields(try.flags)...)

@@ -21,7 +21,7 @@ const proxyLookupTime = 3 * time.Second
 // checkProxies refuses a job whose list opens a proxy that mknetd does not know, and warns of the others.
 func (j *job) checkProxies(ctx context.Context, unknown []advice.Proxy) error {
 	for _, proxy := range unknown {
-		if j.allowed.opens(ctx, proxy) {
+		if slices.ContainsFunc(proxy.Ports(), func(port uint16) bool { return j.allowed.opens(ctx, proxy, port) }) {
 			return fmt.Errorf("the list would open every site behind a proxy, so close that port or unset the variable: %s",
 				proxy.Warning())
 		}
@@ -31,8 +31,7 @@ func (j *job) checkProxies(ctx context.Context, unknown []advice.Proxy) error {
 }
 
 // opens reports whether the job could use a proxy without any check. In audit and learn mode that voids only denials.
-func (s *jobPolicy) opens(ctx context.Context, proxy advice.Proxy) bool {
-	port := proxy.PortNumber()
+func (s *jobPolicy) opens(ctx context.Context, proxy advice.Proxy, port uint16) bool {
 	denials := s.rights.Denials
 	if proxy.IsLocal() {
 		return slices.Contains(s.Entries.HostPorts, port) && !denials.HasHostPort(port)

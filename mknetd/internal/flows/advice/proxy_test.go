@@ -30,6 +30,17 @@ func TestOneNoteForPortsWithoutACheck(t *testing.T) {
 	}
 }
 
+// The key would get a port that curl does not use, and the job would then start unchecked.
+func TestNoKeyIsSuggestedForAProxyWithoutAPort(t *testing.T) {
+	environment := []string{"https_proxy=http://proxy.test"}
+	if got := Proxies(environment, nil)[0].Warning(); !strings.HasSuffix(got, "Add the port to the variable") {
+		t.Errorf("the warning is %q, want one that asks for the port", got)
+	}
+	if got := Proxies(environment, []string{"proxy.test:80"}); len(got) > 0 {
+		t.Errorf("the key names the proxy, but %v is unknown", got)
+	}
+}
+
 func TestProxies(t *testing.T) {
 	for pair, want := range map[string]string{
 		"https_proxy=http://u:p/@x@Proxy.test:3128/":        "proxy.test",
