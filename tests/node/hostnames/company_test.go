@@ -161,7 +161,9 @@ func (c *company) serveProxy(t *testing.T, ns *netlab.Namespace) {
 }
 
 // carry copies without splice, because Go keeps its pipes until a garbage collection, and netlab.Clean waits for that.
-func carry(to io.Writer, from io.Reader) { _, _ = io.Copy(struct{ io.Writer }{to}, struct{ io.Reader }{from}) }
+func carry(to io.Writer, from io.Reader) {
+	_, _ = io.Copy(struct{ io.Writer }{to}, struct{ io.Reader }{from})
+}
 
 // dialIn may run in any goroutine. The connection ends after the limit.
 func dialIn(ns *netlab.Namespace, network, address string, limit time.Duration) (conn net.Conn, err error) {
