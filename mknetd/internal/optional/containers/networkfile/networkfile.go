@@ -57,7 +57,6 @@ func Compare(path string, held allowlist.Set) error {
 	if words := held.Beyond(entries).Words(); len(words) > 0 {
 		parts = append(parts, "only the network has "+quote.First(shownWords, words))
 	}
-	entries.Rules = allowlist.Joined(entries.Rules) // a stored list may lack a needless /tcp
 	if words := entries.Beyond(held).Words(); len(words) > 0 {
 		parts = append(parts, "only the file has "+quote.First(shownWords, words))
 	}

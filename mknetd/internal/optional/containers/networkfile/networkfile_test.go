@@ -9,14 +9,15 @@ import (
 	"mknet/mknetd/internal/policy/allowlist"
 )
 
-func TestNeedlessTCPDiffersOnlyIfTheFileHasLostIt(t *testing.T) {
+func TestNeedlessTCPMakesNoDifference(t *testing.T) {
 	for _, c := range []struct {
 		file, stored string
 		differs      bool
 	}{
-		{"db.test:5432/tcp", "db.test:5432", false}, // as earlier releases have stored it
+		{"db.test:5432/tcp", "db.test:5432", false},
 		{"db.test:5432/tcp", "db.test:5432/tcp", false},
-		{"db.test:5432", "db.test:5432/tcp", true},
+		{"db.test:5432", "db.test:5432/tcp", false},
+		{"db.test:443", "db.test:443/tcp", true}, // here /tcp skips the check of the name
 	} {
 		path := filepath.Join(t.TempDir(), "list")
 		held, err := allowlist.ReadWords([]string{c.stored})
