@@ -2,6 +2,7 @@ package hostnames
 
 import (
 	"bufio"
+	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
 	"net/http"
@@ -38,7 +39,7 @@ func TestNTLMWithAnyBody(t *testing.T) {
 		c := b.toProxy(t, netlab.IPv4)
 		c.send(t, request(negotiate)).gets(t, http.StatusProxyAuthRequired)
 		page := c.send(t, request(authenticate)).gets(t, http.StatusOK)
-		netlab.Contains(t, page, sites.Page("ok.test", sites.Address(netlab.IPv4, "ok.test"), []byte("body")))
+		netlab.Contains(t, page, "site ok.test ", fmt.Sprintf("got %x", sha256.Sum256([]byte("body")))) // squid picks the family
 	}
 	c := b.toProxy(t, netlab.IPv4)
 	c.send(t, get("ok.test", "http://ok.test/", negotiate, "Content-Length: 1")+"x").gets(t, http.StatusProxyAuthRequired)
@@ -95,6 +96,18 @@ func TestNoBodyBecomesARequestAtAProxy(t *testing.T) {
 			}
 		})
 	}
+}
+
+// tinyproxy passes chunks on, and a server that reads only Content-Length would get no body.
+func TestBodyOfAGETKeepsItsLength(t *testing.T) {
+	l := newHostProxyLab(t, netlab.IPv4)
+	sites.StartHostProxy(t, "tinyproxy")
+	b := l.bootBehind(t, "veth", "box", "ok.test:80")
+	const body = `{"query": {"term": {"url": "http://a.test/"}}}`
+	request := get("ok.test", "http://ok.test/", fmt.Sprint("Content-Length: ", len(body))) + body
+	page := b.toHostProxy(t, netlab.IPv4).send(t, request).gets(t, http.StatusOK)
+	netlab.Contains(t, page, fmt.Sprintf("got %x", sha256.Sum256([]byte(body))))
+	netlab.Contains(t, l.wantHosts(t, "ok.test"), fmt.Sprint("Content-Length: ", len(body)))
 }
 
 // cntlm ignores the body of these methods. Its next hop must answer without that body, and squid does not.
