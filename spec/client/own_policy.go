@@ -42,7 +42,15 @@ func (c *Client) EndpointList(ctx context.Context, gen endpoint.Generation) (api
 	return ask[api.List](ctx, c, request{route: endpointRoute("GET", gen, "/list"), limit: maxSurveyBytes}, nil)
 }
 
-// ChangeEndpointList changes that list. Without an error the change is in force. Several calls at once lose nothing.
+// SetRuntimePart replaces the runtime's list, ports and limit, wholly or not at all. Unchanged connections and ports
+// stay. The reply's Runtime has the ports that mknetd has chosen.
+func (c *Client) SetRuntimePart(ctx context.Context, gen endpoint.Generation, part api.RuntimePart) (api.List, error) {
+	r := request{route: endpointRoute("PUT", gen, "/list"), body: part, limit: maxSurveyBytes}
+	return ask[api.List](ctx, c, r, nil)
+}
+
+// ChangeEndpointList edits that list as the operator. Without an error the change is in force. Several calls at once
+// lose nothing.
 func (c *Client) ChangeEndpointList(
 	ctx context.Context, gen endpoint.Generation, req api.ListRequest,
 ) (api.List, error) {
