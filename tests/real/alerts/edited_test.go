@@ -105,3 +105,21 @@ func TestEachRuleIsTestedAndNamesItsHost(t *testing.T) {
 		}
 	}
 }
+
+func TestOneWorkloadCausesOnlyWarnings(t *testing.T) {
+	const offline, unanswered = "mknet_offline_endpoints", `mknet_resolver_queries_total{result="unanswered"}`
+	worst := phase{lasts: lasting, growth: scrape{repairs: 1, lostFlows: 1, failedLookups: 1, unanswered: 1}}
+	worst.scrape = worst.growth.with(scrape{
+		offline + `{cause="link"}`:              1,
+		`mknet_degraded_endpoints{mode="veth"}`: 1,
+		"mknet_connections_largest_share_ratio": 1,
+		"mknet_policy_flow_largest_share_ratio": 1,
+	}).with(cause("degraded")).with(cause("connection-share")).with(cause("flow-limit"))
+	wantSelected(t, `severity="critical"`, "hosts", []phase{worst})
+	wantSelected(t, `severity="warning"`, "hosts", []phase{worst}, "MknetChildOffline", "MknetDegraded", "MknetRepairs",
+		"MknetEndpointAtItsLimit", "MknetPolicyFlowsFull", "MknetLookupsUnanswered", "MknetLookupsFail")
+
+	host := scrape{offline + `{cause="shim"}`: 1, `mknet_degraded_endpoints{mode="multikernel"}`: 1}
+	wantSelected(t, `severity="critical"`, "hosts", []phase{{scrape: host, lasts: lasting}},
+		"MknetChildOffline", "MknetDegraded")
+}

@@ -107,6 +107,12 @@ func inputSeries(job string, phases []phase) (input []map[string]string) {
 // wantAlerts checks that exactly these alerts fire, at any time of the phases and at their end, and have their host.
 func wantAlerts(t *testing.T, job string, phases []phase, want ...string) {
 	t.Helper()
+	wantSelected(t, `severity=~"warning|critical"`, job, phases, want...)
+}
+
+// wantSelected is wantAlerts for the alerts with a label.
+func wantSelected(t *testing.T, label, job string, phases []phase, want ...string) {
+	t.Helper()
 	suite.Needs(t, "promtool")
 	end := -interval
 	for _, p := range phases {
@@ -117,9 +123,10 @@ func wantAlerts(t *testing.T, job string, phases []phase, want ...string) {
 		samples = append(samples, map[string]any{"labels": `{alertname="` + name + `",instance="host1"}`, "value": 1})
 	}
 	var queries []any
-	for _, firing := range []string{`ALERTS{alertstate="firing"}`, `count_over_time(ALERTS{alertstate="firing"}[1d])`} {
+	now := `ALERTS{alertstate="firing",` + label + "}"
+	for _, firing := range []string{now, "count_over_time(" + now + "[1d])"} {
 		queries = append(queries, map[string]any{
-			"expr":        "count by (alertname, instance) (" + firing + ")",
+			"expr":        "group by (alertname, instance) (" + firing + ")",
 			"eval_time":   end.String(),
 			"exp_samples": samples,
 		})
