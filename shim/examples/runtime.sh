@@ -2,11 +2,12 @@
 # A runtime for one child, with CNI and mk-shim. spec/runtime.md explains it.
 #
 # usage: runtime.sh [--allow=ENTRY]... [--publish=PORT]... [--bandwidth=RATE]
-#                   [--share-network] [--share-vsock] NAME AGENT-URL LAUNCHER...
+#                   [--wake] [--share-network] [--share-vsock] NAME AGENT-URL LAUNCHER...
 #
 # The launcher boots the child, adds $CMDLINE to its kernel command line, and runs as long as the child.
 # It has no network: `mknetd child launch` starts it, and takes the flags --share-*.
-# SIGUSR1 parks the child, and SIGUSR2 resumes it. At the end the runtime prints the usage. It needs curl and jq.
+# SIGUSR1 parks the child, and SIGUSR2 resumes it. With --wake, a packet does so too.
+# At the end the runtime prints the usage. It needs curl and jq.
 # SIGTERM and SIGINT stop the child. After SIGKILL the child lives on, and the same command resumes it.
 set -euo pipefail
 
@@ -20,12 +21,14 @@ flags=()
 ports=()
 entries=
 bandwidth=
+wakes=false
 parked=false
 while [[ ${1-} = --* ]]; do
 	case $1 in
 	--allow=*) entries+=${entries:+,}$(jq -n --arg entry "${1#*=}" '$entry') ;;
 	--publish=*) ports+=("$1") ;;
 	--bandwidth=?*) bandwidth=${1#*=} ;;
+	--wake) wakes=true ;;
 	--share-*) flags+=("$1") ;;
 	*) fail "$usage" ;;
 	esac
@@ -55,21 +58,31 @@ cni() {
 # The launcher's parent holds this lock. A PID alone could belong to another process by now.
 child_runs() { [[ -e $dir/running ]] && ! flock --nonblock "$dir/running" true; }
 
-# This does not ask jobs, because bash 5.2 can lose a SIGINT during a command substitution.
-shim_runs() { kill -0 $! 2>/dev/null; }
+# The background job is the shim, or curl. This does not ask `jobs`,
+# because bash 5.2 can lose a SIGINT during a command substitution.
+job_runs() { kill -0 $! 2>/dev/null; }
 
-stop_shim() {
-	for shim in $(jobs -pr); do
-		while kill "$shim" 2>/dev/null; do sleep 0.05; done
+stop_jobs() {
+	for job in $(jobs -pr); do
+		while kill "$job" 2>/dev/null; do sleep 0.05; done
 	done
 }
 
 signal_child() { [[ ! -s $dir/pid ]] || kill "-$1" -- "-$(<"$dir/pid")" || true; }
 
-# Pauses the child until SIGUSR2. Its shim has sent UNBIND, so it raises no alert.
+# Pauses the child until SIGUSR2, or with --wake until a packet waits. Its shim has sent UNBIND, so it raises no alert.
 park() {
 	signal_child STOP
-	while $parked && child_runs; do sleep 0.2; done
+	: >"$dir/wakeups"
+	while $parked && child_runs; do
+		if $wakes && ! job_runs; then # curl ends if mknetd restarts
+			setpriv --pdeathsig TERM curl -sfN --unix-socket /run/mknetd.sock \
+				"http://mknetd/v1/wakeups?network=vms&containerID=$name" >>"$dir/wakeups" 9>&- &
+		fi
+		sleep 0.2
+		[[ ! -s $dir/wakeups ]] || parked=false
+	done
+	stop_jobs
 }
 
 # Adds the endpoint and starts the launcher. Each boot has another token and another sandbox generation.
@@ -96,10 +109,10 @@ carry() {
 		signal_child CONT # it may be parked
 		mk-shim run --events --runtime-pid $$ --netns "$netns" --agent "$agent" --token "$dir/token" \
 			--sandbox-id "$name" --sandbox-generation "$(<"$dir/generation")" >"$dir/events" &
-		while shim_runs && child_runs && ! $parked; do sleep 0.2; done
+		while job_runs && child_runs && ! $parked; do sleep 0.2; done
 		local parks=$parked
-		if shim_runs && ! $parks; then sleep 2; fi # it may still have to read the job's status
-		stop_shim                                  # it would dial a dead child for ever
+		if job_runs && ! $parks; then sleep 2; fi # it may still have to read the job's status
+		stop_jobs                                 # it would dial a dead child for ever
 		code=0
 		wait $! || code=$?
 		last=$(tail -n 1 "$dir/events")
@@ -122,7 +135,7 @@ carry() {
 # Removes shim, child, endpoint and files. Any of them may be missing.
 remove() {
 	rm -f "$dir/generation" # first, so that no runtime resumes a dying child
-	stop_shim
+	stop_jobs
 	while child_runs; do
 		signal_child KILL
 		sleep 0.05

@@ -35,6 +35,7 @@ func attach(ctx context.Context, p *Parts, c *call, req api.AttachRequest) (any,
 	if err != nil {
 		return nil, errors.Join(err, fdpass.CloseAll(files))
 	}
+	p.Wakeups.Deliver(c.id)
 	rep.Queues = len(files)
 	c.answer = func(w http.ResponseWriter) error {
 		err := c.sendQueues(w, rep, files)

@@ -9,18 +9,26 @@ import (
 
 // flowPage ends a wait if mknetd stops. Otherwise a follower would delay each restart.
 func flowPage(ctx context.Context, p *Parts, c *call, req api.FlowRequest) (any, error) {
-	var watcher sync.WaitGroup
-	defer watcher.Wait()
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := c.s.untilStop(ctx)
 	defer cancel()
+	return p.Flows.Flows(ctx, req)
+}
+
+// untilStop returns a context that also ends as soon as mknetd begins to stop.
+func (s *Server) untilStop(ctx context.Context) (_ context.Context, release func()) {
+	var watcher sync.WaitGroup
+	ctx, cancel := context.WithCancel(ctx)
 	watcher.Go(func() {
 		select {
-		case <-c.s.stopping:
+		case <-s.stopping:
 			cancel()
 		case <-ctx.Done():
 		}
 	})
-	return p.Flows.Flows(ctx, req)
+	return ctx, func() {
+		cancel()
+		watcher.Wait()
+	}
 }
 
 func flowSummary(ctx context.Context, p *Parts, _ *call, req api.FlowSummaryRequest) (any, error) {

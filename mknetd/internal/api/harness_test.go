@@ -76,6 +76,7 @@ func partsOf(f *fake) api.Parts {
 		Lists:      f,
 		Documents:  f,
 		Flows:      f,
+		Wakeups:    f,
 		Tracer:     f,
 		Containers: f,
 	}

@@ -227,6 +227,7 @@ var bodies = []any{
 	api.FlowCounts{},
 	api.OpenedList{},
 	api.Opened{},
+	api.Wakeup{},
 	api.Flow{},
 	api.FlowRequest{},
 	api.FlowPage{},

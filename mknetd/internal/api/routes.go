@@ -150,6 +150,10 @@ var routes = []route{
 		pattern: "POST /v1/flows/summary", kind: sums, status: http.StatusOK, body: wantsBody, remote: true, quiet: true,
 		do: with(flowSummary),
 	},
+	{
+		pattern: "GET /v1/wakeups", kind: read, status: http.StatusOK,
+		query: []string{"network", "containerID", "ifName"}, do: wakeups,
+	},
 	{pattern: "POST /v1/probe", kind: survey, status: http.StatusOK, do: probe},
 	{pattern: "POST /v1/trace", kind: trace, status: http.StatusOK, body: wantsBody, do: with(tracePacket)},
 }

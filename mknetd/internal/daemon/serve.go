@@ -50,6 +50,7 @@ func Serve(ctx context.Context, cfg config.Config, source config.Source, log *sl
 	if err := d.start(ctx); err != nil {
 		return errors.Join(unlessStopped(ctx, err), toClose.closeAll())
 	}
+	toClose.add("wakeups", d.core.wakeups.Start())
 	toClose.add("paths", keepPaths(d.ownPaths(ctx, front, cfg, source), log))
 	front.listenForScrapes(ctx, cfg.MetricsAddress, log, toClose)
 	// The eBPF loader leaves much garbage, and Go's runtime keeps free memory for later use.

@@ -162,7 +162,7 @@ func (t *Tracer) askAsSender(
 		return nil, err
 	}
 	j = j.asking(server, query)
-	reply, err := exchange(ctx, j)
+	reply, err := t.exchange(ctx, j)
 	if err != nil {
 		return nil, err
 	}
@@ -227,8 +227,8 @@ func queryFor(text string, record dns.Type) ([]byte, error) {
 }
 
 // exchange sends the job's query, and returns the reply, or nil if none comes.
-func exchange(ctx context.Context, j job) (*dns.Message, error) {
-	s, err := send(j)
+func (t *Tracer) exchange(ctx context.Context, j job) (*dns.Message, error) {
+	s, err := t.send(j)
 	if err != nil {
 		return nil, err
 	}

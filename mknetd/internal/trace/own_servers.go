@@ -35,7 +35,7 @@ func (t *Tracer) askOwnServers(ctx context.Context, j job, name string, s *api.T
 	why := "it has no DNS server; set resolver.nameservers"
 	for _, server := range serversOf(*j.sender) {
 		asking := j.asking(server, query)
-		reply, err := exchange(ctx, asking)
+		reply, err := t.exchange(ctx, asking)
 		if err != nil {
 			return nil, err
 		}

@@ -28,7 +28,7 @@ func TestCatchUp(t *testing.T) {
 	}
 	defer r.close()
 	pass := func() *way {
-		s, err := send(job{flow: f})
+		s, err := new(Tracer).send(job{flow: f})
 		if err != nil {
 			t.Fatal(err)
 		}

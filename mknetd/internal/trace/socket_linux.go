@@ -23,8 +23,9 @@ type socket struct {
 	// address no stack of this kernel has. They get the answer, and ignore it.
 	onLink     bool
 	host       unix.SockaddrLinklayer
-	sourcePort uint16
-	refused    error // by a rule of the sender's own stack
+	sourcePort uint16   // of ICMP: the identifier
+	refused    error    // by a rule of the sender's own stack
+	atClose    []func() // see announce
 }
 
 // echo is what came back to a socket.
@@ -45,7 +46,7 @@ func (j job) endsAtFirstHop() bool {
 }
 
 // send sends the job's packet from its sender, or from the host. Close the socket.
-func send(j job) (*socket, error) {
+func (t *Tracer) send(j job) (*socket, error) {
 	if j.endsAtFirstHop() {
 		return nil, api.Errorf(api.InvalidArgument, "%s is in the namespace of %s, and trace sees only packets that reach the host; `mknetd flows` shows the policy's verdicts on them", j.To, j.From)
 	}
@@ -67,7 +68,11 @@ func send(j job) (*socket, error) {
 		err = j.ns.Do(open)
 	}
 	if err == nil {
-		err = s.send()
+		if j.Protocol == policy.ICMP {
+			s.sourcePort = echoID
+		}
+		t.announce(s)
+		err = s.begin()
 	}
 	switch {
 	case err == nil:
@@ -91,10 +96,24 @@ func (s *socket) openInStack() (err error) {
 	}
 	// With this option, close sends a RST and leaves no connection open.
 	_ = unix.SetsockoptLinger(s.fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
-	if err = unix.Connect(s.fd, sockaddr(s.To, s.Port)); errors.Is(err, unix.EINPROGRESS) {
-		return nil
+	bound, err := unix.Getsockname(s.fd)
+	switch a := bound.(type) {
+	case *unix.SockaddrInet4:
+		s.sourcePort = uint16(a.Port)
+	case *unix.SockaddrInet6:
+		s.sourcePort = uint16(a.Port)
 	}
 	return err
+}
+
+// begin sends the first packet.
+func (s *socket) begin() error {
+	if !s.onLink {
+		if err := unix.Connect(s.fd, sockaddr(s.To, s.Port)); err != nil && !errors.Is(err, unix.EINPROGRESS) {
+			return err
+		}
+	}
+	return s.send()
 }
 
 func sockaddr(a netip.Addr, port uint16) unix.Sockaddr {
@@ -234,4 +253,8 @@ func (s *socket) close() {
 		_ = unix.Close(s.fd)
 		s.fd = -1
 	}
+	for _, end := range s.atClose {
+		end()
+	}
+	s.atClose = nil
 }

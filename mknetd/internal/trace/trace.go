@@ -68,6 +68,7 @@ type Tracer struct {
 	Routed6       bool             // IPv6 has no NAT
 	Peers         []netip.AddrPort // in place of reservedPeers
 
+	sending   sync.Map // the ownPort of each open socket
 	injector  injector
 	standInMu sync.Mutex // one stand-in exists at a time
 }

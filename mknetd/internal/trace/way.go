@@ -54,6 +54,7 @@ func (l *leg) underWay() bool { return l.progress > unseen && l.progress < throu
 type way struct {
 	job
 	view     View
+	send     func(job) (*socket, error)
 	programs *datapath.Trace // nil: no eBPF program sees the flow
 	rules    *rules          // nil: the kernel cannot trace nf_tables
 	legacy   bool            // iptables is not part of nf_tables
@@ -78,7 +79,7 @@ func (w *way) leg(answer bool) *leg {
 
 // run follows a packet and its answer.
 func (t *Tracer) run(ctx context.Context, j job) (reply api.TraceReply, err error) {
-	w := &way{job: j, view: t.View, legacy: legacy(ctx), packets: map[time.Duration]*judged{}}
+	w := &way{job: j, view: t.View, send: t.send, legacy: legacy(ctx), packets: map[time.Duration]*judged{}}
 	if w.rules, err = openRules(j.flow); err == nil {
 		defer w.rules.close()
 	} else if !w.legacy {
@@ -144,7 +145,7 @@ func (w *way) probe(ctx context.Context) error {
 	if w.inject != nil {
 		return w.inject(ctx)
 	}
-	s, err := send(w.job)
+	s, err := w.send(w.job)
 	if err != nil {
 		return err
 	}

@@ -1,11 +1,12 @@
 // Command runtime is a runtime for one child, with the shim in its own process. spec/runtime.md explains it.
 //
 //	runtime [--allow=ENTRY]... [--publish=PORT]... [--bandwidth=RATE]
-//	        [--share-network] [--share-vsock] NAME AGENT-URL LAUNCHER...
+//	        [--wake] [--share-network] [--share-vsock] NAME AGENT-URL LAUNCHER...
 //
 // The launcher boots the child, adds $CMDLINE to its kernel command line, and runs as long as the child.
 // It has no network: `mknetd child launch` starts it, and takes the flags --share-*.
-// SIGUSR1 parks the child, and SIGUSR2 resumes it. At the end the runtime prints the usage.
+// SIGUSR1 parks the child, and SIGUSR2 resumes it. With --wake, a packet does so too.
+// At the end the runtime prints the usage.
 // SIGTERM and SIGINT stop the child. After SIGKILL the child lives on, and the same command resumes it.
 package main
 
@@ -40,10 +41,11 @@ type child struct {
 	parking    chan os.Signal // SIGUSR1 and SIGUSR2
 }
 
-// tenant has the settings of a new endpoint.
+// tenant has the settings from the flags.
 type tenant struct {
 	entries, ports []string
 	limit          endpoint.Bandwidth
+	wakes          bool // a packet resumes the parked child
 }
 
 const usage = "usage: runtime [FLAG...] NAME AGENT-URL LAUNCHER... (NAME has only a-z, 0-9 and -)"
@@ -65,6 +67,8 @@ func main() {
 				log.Fatal(err)
 			}
 			t.limit = limit
+		case "--wake":
+			t.wakes = true
 		case "--share-network", "--share-vsock":
 			flags = append(flags, args[0])
 		default:
@@ -112,7 +116,7 @@ func run(name, agent string, launcher []string, t tenant) (status int, err error
 			return 0, err
 		}
 	}
-	return c.carry(ctx, agent)
+	return c.carry(ctx, agent, t.wakes)
 }
 
 // boot adds the endpoint and starts the launcher. Each boot has another token and another sandbox generation.
@@ -169,7 +173,7 @@ func (c child) provision(ctx context.Context, generation string, t tenant) error
 }
 
 // carry runs one shim after the other, and returns the status of the child's job.
-func (c child) carry(ctx context.Context, agent string) (int, error) {
+func (c child) carry(ctx context.Context, agent string, wakes bool) (int, error) {
 	var last mkshim.Status
 	config := mkshim.Config{
 		Endpoint:  api.Selector{Attachment: c.attachment},
@@ -204,7 +208,7 @@ func (c child) carry(ctx context.Context, agent string) (int, error) {
 			return 0, errors.New("the child has ended without the status of a job")
 		case parks: // the shim has sent UNBIND, so the child raises no alert
 			c.signal(syscall.SIGSTOP)
-			c.await(childLives, syscall.SIGUSR2)
+			c.awaitResume(childLives, wakes)
 			continue
 		}
 		switch mkshim.ExitCode(err) {
@@ -227,6 +231,25 @@ func (c child) runShim(ctx context.Context, config mkshim.Config) (parks bool, _
 	err := mkshim.Run(ctx, config)
 	stop()
 	return <-signalled, err
+}
+
+// awaitResume waits for SIGUSR2, or with wakes also for a packet to the parked child.
+func (c child) awaitResume(ctx context.Context, wakes bool) {
+	ctx, resume := context.WithCancel(ctx)
+	defer resume()
+	onPacket := func(api.Wakeup) error {
+		resume()
+		return nil
+	}
+	if wakes {
+		go func() {
+			err := retry(ctx, func() (any, error) { return nil, c.mknetd.Wakeups(ctx, c.attachment, onPacket) })
+			if ctx.Err() == nil {
+				log.Println("no packet can wake the child:", err)
+			}
+		}()
+	}
+	c.await(ctx, syscall.SIGUSR2)
 }
 
 // await waits for one of the signals for parking. It returns false if ctx ends first.

@@ -20,7 +20,7 @@ func TestExamplesServeATenant(t *testing.T) {
 	for _, program := range []string{shellExample, buildGo(t, goExample)} {
 		e := newExample(t, n, program)
 		netlab.ServeTCP(t, e.child, ":80")
-		e.flags = []string{"--allow=" + listed, "--publish=0.0.0.0:8080:80", "--bandwidth=10mbit"}
+		e.flags = []string{"--allow=" + listed, "--publish=0.0.0.0:8080:80", "--bandwidth=10mbit", "--wake"}
 		e.start(t)
 		serves := func() bool { return e.shimPID(t) != 0 && !netlab.Closed(n.Internet, port) }
 		isPaused := func() bool {
@@ -37,8 +37,14 @@ func TestExamplesServeATenant(t *testing.T) {
 		e.Signal(syscall.SIGUSR1)
 		e.waitUntil(t, "a parked child", func() bool { return n.List(t)[0].Parked && isPaused() })
 		e.Signal(syscall.SIGUSR2)
+		e.waitUntil(t, "the resumed child", func() bool { return !isPaused() })
 		e.waitUntil(t, "the resumed port", serves)
-		netlab.MustConnect(t, n.Internet, port)
+
+		e.Signal(syscall.SIGUSR1)
+		e.waitUntil(t, "a parked child", isPaused)
+		n.Stop(t)
+		n.Start(t)
+		netlab.MustConnect(t, n.Internet, port) // it wakes the child
 
 		e.Signal(syscall.SIGUSR1)
 		e.waitUntil(t, "a parked child", isPaused)

@@ -1,0 +1,15 @@
+package api_test
+
+import (
+	"context"
+	"time"
+
+	specapi "mknet/spec/api"
+	"mknet/spec/endpoint"
+)
+
+func (*fake) Follow(_ context.Context, _ specapi.Filter, f func(specapi.Wakeup) error) error {
+	return f(specapi.Wakeup{Time: time.Now(), Generation: endpoint.NewGeneration(), Attachment: att})
+}
+
+func (*fake) Deliver(endpoint.Generation) {}

@@ -1,0 +1,190 @@
+// Package wake tells runtimes that a packet waits for a parked child, and delivers it after the resume.
+//
+// Each parked child has a packet socket on its host link (tap.go). That socket sees a packet only after all rules have
+// admitted it. Flow records would not do: they miss open connections, and children without a policy.
+package wake
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"mknet/internal/wakeup"
+	"mknet/mknetd/internal/records"
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+)
+
+// holdTime is how long packets wait, and so the least time between two events of a child that stays parked. A policy
+// remembers a SYN for as long.
+const holdTime = 30 * time.Second
+
+// Watcher watches all parked children. You may use it concurrently.
+type Watcher struct {
+	store       *records.Store
+	log         *slog.Logger
+	isDiagnosis func(packet []byte) bool
+	due         wakeup.Signal
+
+	mu       sync.Mutex
+	children map[endpoint.Generation]*child
+	events   uint64        // the number of events so far
+	added    chan struct{} // closed by the next event
+}
+
+// child is one wait for a packet, and then for the resume.
+type child struct {
+	stopReading context.CancelFunc
+	attached    wakeup.Signal
+
+	event uint64 // its number; 0: no packet waits
+	since time.Time
+}
+
+// New returns a Watcher. It ignores the IP packets for which isDiagnosis returns true.
+func New(store *records.Store, log *slog.Logger, isDiagnosis func(packet []byte) bool) *Watcher {
+	return &Watcher{
+		store:       store,
+		log:         log,
+		isDiagnosis: isDiagnosis,
+		due:         wakeup.NewSignal(),
+		children:    map[endpoint.Generation]*child{},
+		added:       make(chan struct{}),
+	}
+}
+
+// Start watches the parked children until you call stop.
+func (w *Watcher) Start() (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	w.store.Notify(w.due)
+	running.Go(func() {
+		for {
+			select {
+			case <-w.due:
+				w.reconcile(ctx, &running)
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+	return func() {
+		cancel()
+		running.Wait()
+	}
+}
+
+func isParked(ep *endpoint.Endpoint) bool { return ep.Parked && ep.State == endpoint.Ready }
+
+// reconcile starts a wait for each parked child that has none, and stops reading for the other children.
+func (w *Watcher) reconcile(ctx context.Context, running *sync.WaitGroup) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	parked := map[endpoint.Generation]bool{}
+	for _, ep := range w.store.Select(isParked) {
+		parked[ep.Generation] = true
+		if w.children[ep.Generation] != nil {
+			continue
+		}
+		reading, stopReading := context.WithCancel(ctx)
+		c := &child{stopReading: stopReading, attached: wakeup.NewSignal()}
+		w.children[ep.Generation] = c
+		running.Go(func() {
+			defer w.forget(ep.Generation)
+			if err := w.hold(ctx, reading, ep, c); err != nil && reading.Err() == nil {
+				w.log.Warn("cannot watch a parked child", "generation", ep.Generation.String(), "err", err)
+				wakeup.Sleep(reading, holdTime)
+			}
+		})
+	}
+	for gen, c := range w.children {
+		if !parked[gen] {
+			c.stopReading()
+		}
+	}
+}
+
+// hold waits for a packet until reading ends, and keeps it until the resume. Later packets stay in the socket's buffer,
+// so a flood costs mknetd no work.
+func (w *Watcher) hold(ctx, reading context.Context, ep endpoint.Endpoint, c *child) error {
+	t, err := openTap(ep, w.isDiagnosis)
+	if err != nil {
+		return err
+	}
+	defer t.close()
+	first, err := t.await(reading)
+	if err != nil {
+		return err
+	}
+	w.announce(c)
+	select {
+	case <-c.attached:
+		t.resend(first)
+	case <-time.After(holdTime):
+	case <-ctx.Done():
+	}
+	return nil
+}
+
+func (w *Watcher) announce(c *child) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.events++
+	c.event = w.events
+	c.since = time.Now().UTC()
+	close(w.added)
+	w.added = make(chan struct{})
+}
+
+// forget ends a wait. If the child is still parked, reconcile starts the next one.
+func (w *Watcher) forget(gen endpoint.Generation) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.children[gen].stopReading()
+	delete(w.children, gen)
+	w.due.Send()
+}
+
+// Deliver passes on the waiting packets of a child whose TUN is open again. Otherwise a client would wait for its
+// own retransmission, which backs off.
+func (w *Watcher) Deliver(gen endpoint.Generation) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if c := w.children[gen]; c != nil {
+		c.event = 0
+		c.attached.Send()
+	}
+}
+
+// Follow calls f for each selected child for which a packet waits, now or later. It returns nil when ctx ends.
+func (w *Watcher) Follow(ctx context.Context, of api.Filter, f func(api.Wakeup) error) error {
+	for seen := uint64(0); ; {
+		events, last, added := w.eventsAfter(seen, of)
+		seen = last
+		for _, event := range events {
+			if err := f(event); err != nil {
+				return err
+			}
+		}
+		select {
+		case <-added:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+func (w *Watcher) eventsAfter(seen uint64, of api.Filter) (events []api.Wakeup, last uint64, added <-chan struct{}) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for gen, c := range w.children {
+		if c.event <= seen {
+			continue
+		}
+		if ep, err := w.store.Get(gen); err == nil && isParked(&ep) && of.Match(ep) {
+			events = append(events, api.Wakeup{Time: c.since, Generation: gen, Attachment: ep.Attachment})
+		}
+	}
+	return events, w.events, w.added
+}
