@@ -47,6 +47,8 @@ type NetworkList struct {
 	Entries   []ListEntry     `json:"entries,omitempty"`
 	Published []string        `json:"published,omitempty"`
 	Policy    endpoint.Policy `json:"policy,omitempty"` // the rules beside the entries
+	// Runtime is the part that the runtime has stated. Jobs, containers and networks have none.
+	Runtime *RuntimePart `json:"runtime,omitempty"`
 	// Withheld has entries that learning has found, but that only a person may add.
 	Withheld []ListEntry `json:"withheld,omitempty"`
 	// Needed has the entries that the list lacks while the network learns or audits. After ListEnforce

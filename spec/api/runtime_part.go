@@ -30,3 +30,17 @@ func (p RuntimePart) List() endpoint.List {
 	text, _ := json.Marshal(p) // it has no value that JSON lacks
 	return endpoint.List(text)
 }
+
+// RefuseNullRates returns an error if the JSON of a limit has null, which a failed lookup in the caller leaves.
+func RefuseNullRates(limit []byte) error {
+	var fields map[string]any
+	if err := json.Unmarshal(limit, &fields); err != nil {
+		return err
+	}
+	for key, value := range fields {
+		if value == nil {
+			return Errorf(InvalidArgument, "%s is null: give it a number, or 0 for none", key)
+		}
+	}
+	return nil
+}

@@ -42,8 +42,10 @@ type CreateRequest struct {
 	Policy     endpoint.Policy     `json:"policy,omitempty"` // applies from the first packet
 	// BasePolicy applies whenever the endpoint has no other policy of its own.
 	BasePolicy endpoint.Policy `json:"basePolicy,omitempty"`
-	// List adds to BasePolicy.
+	// List adds to BasePolicy; see RuntimePart.List. Its limit replaces Bandwidth.
 	List endpoint.List `json:"list,omitempty"`
+	// Published adds to the ports of List, and needs no list. Both need Publishes.
+	Published []string `json:"published,omitempty"`
 
 	// OtherNetworks lets a confined pod use its other networks, which no policy covers.
 	OtherNetworks bool `json:"otherNetworks,omitempty"`

@@ -156,6 +156,7 @@ func TestRepliesMatchTheDocument(t *testing.T) {
 	requests["openLocalPorts"] = `{"published":["auto"]}`
 	requests["revokeLocalPorts"] = requests["openLocalPorts"]
 	requests["changeEndpointList"] = `{"action":"allow","entries":["example.org"]}`
+	requests["setRuntimePart"] = `{"entries":["example.org"],"published":["0:80"]}`
 	requests["changeNetworkList"] = `{"network":"jobs","action":"allow","entries":["example.org"]}`
 	requests["setBandwidth"] = `{"ingressRate":8000}`
 	requests["flowSummary"] = `{"filter":{"endpoint":"a"},"maxPorts":8}`

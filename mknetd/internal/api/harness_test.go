@@ -73,6 +73,7 @@ func partsOf(f *fake) api.Parts {
 		Runtimes:   f,
 		Leases:     f,
 		OwnLists:   f,
+		Tenants:    f,
 		Lists:      f,
 		Documents:  f,
 		Flows:      f,

@@ -29,8 +29,8 @@ func showList(ctx context.Context, p *Parts, c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	reply := l.Describe()
-	reply.Warnings = p.Lists.Warnings(ep, l)
+	reply := describeList(ep, l)
+	reply.Warnings = append(p.Lists.Warnings(ep, l), lists.Inheritance(ep)...)
 	if lists.AllowsAll(reply.Mode) {
 		found, err := lacking(ctx, p, ep, l)
 		found.AddTo(&reply)
@@ -144,6 +144,12 @@ func (e *listEdit) apply(node Lists, ep endpoint.Endpoint) (lists.List, error) {
 	e.next, e.warnings, err = l.Edit(e.Change)
 	if err != nil {
 		return l, api.Errorf(api.FailedPrecondition, "%v", err)
+	}
+	if nodepolicy.HasRuntimePart(ep) {
+		e.next = e.next.Remembering(e.Change, l)
+	}
+	if l.Operator.Sum() == ep.RuntimePolicySum && !e.next.Operator.Equal(l.Operator) {
+		e.next.Operator = e.next.Operator.Revoking(l.Operator.Part) // the record will not have the runtime's policy again
 	}
 	if e.Action == api.ListAllow && l.ActiveMode() == "" && !e.OnlyCloses() {
 		e.warnings = append(e.warnings, "no policy of its own had limited the endpoint's egress: "+

@@ -262,6 +262,7 @@ var bodies = []any{
 	api.PolicyChange{},
 	api.ListEntry{},
 	api.ListRequest{},
+	api.RuntimePart{},
 	api.LocalPorts{},
 	api.NetworkList{},
 	api.NetworkListRequest{},

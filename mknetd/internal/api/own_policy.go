@@ -15,6 +15,7 @@ import (
 
 // checkFirstPolicy refuses the values that an unset variable leaves in the request for an
 // endpoint. After decoding, null looks like an absent field, and the reply has no warnings.
+// It also unpacks the request's list.
 func checkFirstPolicy(body []byte, request any) error {
 	var req *api.CreateRequest
 	switch r := request.(type) {
@@ -40,9 +41,14 @@ func checkFirstPolicy(body []byte, request any) error {
 			return api.Errorf(api.InvalidArgument, "%s is null, which would leave the endpoint open: give it a value, or leave it out", key)
 		}
 	}
-	if err := lists.CheckRequest(*req); err != nil {
+	unpacked, err := lists.Unpack(*req)
+	if err == nil {
+		err = lists.CheckRequest(unpacked)
+	}
+	if err != nil {
 		return nodepolicy.Refusal(err)
 	}
+	*req = unpacked
 	return nil
 }
 

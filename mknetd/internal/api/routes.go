@@ -127,6 +127,10 @@ var routes = []route{
 	},
 	{pattern: "GET /v1/endpoints/{generation}/list", kind: survey, status: http.StatusOK, remote: true, do: showList},
 	{
+		pattern: "PUT /v1/endpoints/{generation}/list", kind: change, status: http.StatusOK,
+		body: wantsBody, do: setRuntimePart,
+	},
+	{
 		pattern: "POST /v1/endpoints/{generation}/list", kind: change, status: http.StatusOK,
 		body: wantsBody, do: with(changeList),
 	},

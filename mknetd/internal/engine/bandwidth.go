@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,12 +9,18 @@ import (
 
 	"mknet/internal/linux/netns"
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
 
+func limitOrZero(limit *endpoint.Bandwidth) endpoint.Bandwidth {
+	return *cmp.Or(limit, &endpoint.Bandwidth{})
+}
+
 // SetBandwidth replaces the limit of a READY endpoint. The zero value lifts it. After an error, the old limit holds.
+// This is an operator's edit, which stays on top of the runtime's limit unless it is the same.
 func (e *Engine) SetBandwidth(
 	ctx context.Context, gen endpoint.Generation, limit endpoint.Bandwidth, by endpoint.Process,
 ) error {
@@ -23,6 +30,11 @@ func (e *Engine) SetBandwidth(
 		e.usage.Save(ctx, ep)
 		next := ep
 		next.Bandwidth = limit.OrNil()
+		next.RuntimeBandwidth = nil
+		runtimes := limitOrZero(cmp.Or(ep.RuntimeBandwidth, ep.Bandwidth))
+		if limit != runtimes && policy.HasRuntimePart(ep) {
+			next.RuntimeBandwidth = &runtimes
+		}
 		if err := e.changeLimitLocked(ctx, ep, next, ns); err != nil {
 			if errors.Is(err, links.ErrForeign) {
 				err = api.Errorf(api.FailedPrecondition, "endpoint %s: %v", gen, err)
@@ -77,11 +89,19 @@ func (e *Engine) changeLimitLocked(ctx context.Context, now, next endpoint.Endpo
 	if err := e.links.LiftLimits(ctx, now, next, ns); err != nil {
 		return err
 	}
-	_, err := e.store.Update(next.Generation, func(ep *endpoint.Endpoint) { ep.Bandwidth = next.Bandwidth })
+	_, err := e.store.Update(next.Generation, func(ep *endpoint.Endpoint) {
+		ep.Bandwidth = next.Bandwidth
+		ep.RuntimeBandwidth = next.RuntimeBandwidth
+	})
+	return errors.Join(err, e.applyLimit(ctx, next, ns))
+}
+
+// applyLimit makes the kernel follow the limit of a record.
+func (e *Engine) applyLimit(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) (err error) {
 	if dp := e.policy.Datapath(); dp != nil { // a pod with a limit takes no shortcut to other pods
-		err = errors.Join(err, dp.Ensure(next))
+		err = dp.Ensure(ep)
 	}
-	return errors.Join(err, e.ensureLimit(ctx, next, ns))
+	return errors.Join(err, e.ensureLimit(ctx, ep, ns))
 }
 
 func (e *Engine) ensureLimit(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) error {

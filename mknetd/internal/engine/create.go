@@ -16,6 +16,7 @@ import (
 	"mknet/mknetd/internal/kernel"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -111,6 +112,10 @@ func (e *Engine) createIn(
 	}
 	allocatingRecorded.Here()
 	logEvent(e.log, "allocating", ep, peer)
+	ep, err = e.recordFirstPorts(ctx, ep, req.Published)
+	if err != nil {
+		return none, e.undo(ctx, ep, ns, err)
+	}
 	ready, err := e.buildOrUndo(ctx, ep, ns, objects)
 	if err != nil {
 		return none, err
@@ -139,6 +144,10 @@ func (e *Engine) logCreated(ready endpoint.Endpoint, peer endpoint.Process) {
 	if ready.Mode.IsChild() && len(ready.DNS.Nameservers) == 0 {
 		e.log.Warn("the child gets no DNS server until the host names one that it can reach: set resolver.nameservers",
 			"endpoint", ready.Attachment.String(), "name", records.Name(ready))
+	}
+	for _, line := range lists.Inheritance(ready) {
+		e.log.Warn("an operator's edits outlast the earlier endpoint", "endpoint", ready.Attachment.String(),
+			"inherited", line, "name", records.Name(ready))
 	}
 	attrs := []slog.Attr{slog.String("netns", ready.Namespace.Path), slog.String("address", ready.Address.String())}
 	if ready.DualStack() {
@@ -281,6 +290,11 @@ func (e *Engine) build(ctx context.Context, ep endpoint.Endpoint, objects []kern
 		return ep, err
 	}
 	readyRecorded.Here()
+	if len(ready.RuntimePorts) > 0 { // only a READY endpoint gets rules for its ports
+		if err := e.host.Publish(ctx, ready); err != nil {
+			return ep, fmt.Errorf("endpoint %s: publish its ports: %w", ep.Attachment, err)
+		}
+	}
 	if err := context.Cause(ctx); err != nil {
 		// The caller does not know the endpoint, so it would never delete it.
 		return ep, api.Retryablef(api.Unavailable, "endpoint %s: its caller is gone, or has run out of time: %v",

@@ -18,7 +18,7 @@ import (
 
 // resolvedFields are the fields of a request that the record does not get as they are.
 var resolvedFields = []string{
-	"NetnsPath", "Address", "Address6", "Policy", "BasePolicy", "List",
+	"NetnsPath", "Address", "Address6", "Policy", "BasePolicy", "List", "Published",
 	"Device", "MAC", "Pool", "Lease", "IPAM", "IPAM6",
 }
 

@@ -130,12 +130,25 @@ func (e *Engine) recordPortsLocked(ep endpoint.Endpoint, ports []string) (endpoi
 	if slices.Equal(ep.Ports, ports) {
 		return ep, nil
 	}
-	if step := links.LocalnetStep(ep); len(ports) > 0 {
-		if err := procsys.Write(step.Path, step.Value); err != nil {
-			return ep, err
-		}
+	if err := admitLocalhost(ep, ports); err != nil {
+		return ep, err
 	}
-	return e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) { ep.Ports = ports })
+	revoked := published.Parse(ep.RevokedPorts)
+	revoked = append(revoked, published.Without(published.Parse(ep.RuntimePorts), revoked)...)
+	revoked = published.Without(revoked, published.Parse(ports))
+	return e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) {
+		ep.Ports = ports
+		ep.RevokedPorts = published.Texts(revoked)
+	})
+}
+
+// admitLocalhost lets clients at 127.0.0.1 reach the ports, if there are any.
+func admitLocalhost(ep endpoint.Endpoint, ports []string) error {
+	if len(ports) == 0 {
+		return nil
+	}
+	step := links.LocalnetStep(ep)
+	return procsys.Write(step.Path, step.Value)
 }
 
 // Admits returns true if the endpoint's policies allow a flow that mknetd relays for it.

@@ -31,8 +31,7 @@ func (e *Engine) ChangeList(
 		return api.PolicyChange{}, edit.Failed(err)
 	}
 	var ns *netns.Namespace // only if a pod's list begins or ends
-	enforced := l.Confines()
-	if isCNIPod(ep) && enforced != lists.IsEnforced(ep) {
+	if changesConfinement(ep, l) {
 		var unlockNS func()
 		ep, ns, unlockNS, err = e.lockNamespace(ctx, ep)
 		if err != nil {
@@ -40,22 +39,7 @@ func (e *Engine) ChangeList(
 		}
 		defer unlockNS() // no ADD may come between the check and the new list
 	}
-	if ns != nil {
-		if err := e.refuseSecondNetwork(ep, ns, enforced); err != nil {
-			return api.PolicyChange{}, edit.Failed(err)
-		}
-	}
-	// The link may lack the programs right after a start, or because of a fault.
-	unchecked := e.queue.isUnchecked(sharedObjects) || e.queue.isUnchecked(gen)
-	changed, change, err := e.policy.SetList(ep, policy.ListUpdate{
-		List:       l,
-		OnlyCloses: edit.OnlyCloses,
-		Unchecked:  unchecked || len(ep.Degraded) > 0,
-	})
-	if ns != nil {
-		err = errors.Join(err, e.setBlock(changed, ns))
-		e.queue.addIfReady(gen) // reconcile reports blocked links, and tries again
-	}
+	changed, change, err := e.setListLocked(ep, policy.ListUpdate{List: l, OnlyCloses: edit.OnlyCloses}, ns)
 	if err != nil {
 		return change, edit.Failed(err)
 	}
@@ -67,6 +51,31 @@ func (e *Engine) ChangeList(
 		change.Warnings = append(change.Warnings, warnings...)
 	}
 	return change, err
+}
+
+// changesConfinement reports whether a list begins or ends the confinement of a pod.
+func changesConfinement(ep endpoint.Endpoint, l lists.List) bool {
+	return isCNIPod(ep) && l.Confines() != lists.IsEnforced(ep)
+}
+
+// setListLocked puts a list into force. If it changes a pod's confinement, lock the namespace too. ns may be nil.
+func (e *Engine) setListLocked(
+	ep endpoint.Endpoint, u policy.ListUpdate, ns *netns.Namespace,
+) (endpoint.Endpoint, api.PolicyChange, error) {
+	affectsOthers := ns != nil && changesConfinement(ep, u.List)
+	if affectsOthers {
+		if err := e.refuseSecondNetwork(ep, ns, u.List.Confines()); err != nil {
+			return ep, api.PolicyChange{}, err
+		}
+	}
+	// The link may lack the programs right after a start, or because of a fault.
+	u.Unchecked = e.queue.isUnchecked(sharedObjects) || e.queue.isUnchecked(ep.Generation) || len(ep.Degraded) > 0
+	changed, change, err := e.policy.SetList(ep, u)
+	if affectsOthers {
+		err = errors.Join(err, e.setBlock(changed, ns))
+		e.queue.addIfReady(ep.Generation) // reconcile reports blocked links, and tries again
+	}
+	return changed, change, err
 }
 
 // keepEdits stores the edits of a changed record for the next ADD, and reports how long the change is sure to last.

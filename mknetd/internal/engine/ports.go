@@ -5,8 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"slices"
 	"strings"
+
+	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel"
 	"mknet/mknetd/internal/records/published"
@@ -19,16 +22,77 @@ func (e *Engine) OpenPorts(
 	ctx context.Context, gen endpoint.Generation, ports []published.Port, by endpoint.Process,
 ) (opened []published.Port, err error) {
 	err = e.changePorts(ctx, gen, by, func(ep endpoint.Endpoint, have []published.Port) ([]published.Port, error) {
-		opened = published.Without(ports, have)
-		switch {
-		case !ep.Publishes:
-			return nil, errors.New("it publishes no ports: its ADD needs publishPorts: true, or publishes in the API")
-		case len(have)+len(opened) > published.Most:
-			return nil, fmt.Errorf("a child can have at most %d ports", published.Most)
-		}
-		return slices.Concat(have, opened), e.host.CheckUnpublished(ctx, ep, opened)
+		opened, err = e.holdPorts(ctx, ep, published.Without(published.Reusing(ports, have), have), have)
+		return slices.Concat(have, opened), err
 	})
 	return opened, err
+}
+
+// holdPorts opens the sockets for all wanted ports or none, and returns these ports with the free ones chosen. The
+// endpoint will have them beside the others.
+func (e *Engine) holdPorts(
+	ctx context.Context, ep endpoint.Endpoint, wanted, others []published.Port,
+) ([]published.Port, error) {
+	have := published.Parse(ep.Ports)
+	fixed := slices.DeleteFunc(published.Without(wanted, have), func(p published.Port) bool { return p.HostPort == 0 })
+	var err error
+	switch {
+	case !ep.Publishes && len(wanted) > 0:
+		err = errors.New("it publishes no ports: its ADD needs publishPorts: true, or publishes in the API")
+	case len(others)+len(published.Without(wanted, others)) > published.Most:
+		err = fmt.Errorf("a child can have at most %d ports", published.Most)
+	case len(fixed) > 0:
+		err = e.holdFixed(ctx, ep, fixed, published.Without(have, slices.Concat(wanted, others)))
+	}
+	wanted = slices.Clone(wanted)
+	for i, p := range wanted {
+		if p.HostPort == 0 && err == nil {
+			wanted[i], err = e.holdFreePort(ctx, ep, p, slices.Concat(have, wanted))
+		}
+	}
+	if err != nil {
+		e.holder.keepOnly(ep.Generation, have)
+		err = errors.Join(err, e.holder.hold(ep, have))
+		return nil, api.Errorf(api.FailedPrecondition, "endpoint %s: %v", ep.Attachment, err)
+	}
+	return wanted, nil
+}
+
+// holdFixed holds new ports. One of them may take the host's port of a dropped one, to lead to another place.
+func (e *Engine) holdFixed(ctx context.Context, ep endpoint.Endpoint, ports, dropped []published.Port) error {
+	replaced := published.SharingHostPort(dropped, ports)
+	moved := published.SharingHostPort(ports, dropped)
+	if err := e.holdUnpublished(ctx, ep, published.Without(ports, moved)...); err != nil {
+		return err
+	}
+	e.holder.keepOnly(ep.Generation, slices.Concat(published.Without(published.Parse(ep.Ports), replaced), ports))
+	return e.holder.hold(ep, moved)
+}
+
+func (e *Engine) holdUnpublished(ctx context.Context, ep endpoint.Endpoint, ports ...published.Port) error {
+	if err := e.host.CheckUnpublished(ctx, ep, ports); err != nil {
+		return err
+	}
+	return e.holder.hold(ep, ports)
+}
+
+// holdFreePort chooses the host's port among the dynamic ones of RFC 6335. It chooses at random, so that the late
+// clients of one tenant hardly ever reach the next.
+func (e *Engine) holdFreePort(
+	ctx context.Context, ep endpoint.Endpoint, p published.Port, own []published.Port,
+) (_ published.Port, err error) {
+	const first, count, tries = 49152, 16384, 64
+	for range tries {
+		p.HostPort = uint16(first + rand.IntN(count))
+		err = errors.New("the endpoint has it already")
+		if !slices.Contains(own, p) {
+			err = e.holdUnpublished(ctx, ep, p)
+		}
+		if err == nil || errors.Is(err, unix.EADDRNOTAVAIL) || ctx.Err() != nil {
+			return p, err
+		}
+	}
+	return p, fmt.Errorf("found no free port: %w", err)
 }
 
 // ClosePorts closes those of these ports that a child has, and ends their connections.
@@ -54,12 +118,8 @@ func (e *Engine) changePorts(ctx context.Context, gen endpoint.Generation, by en
 	}
 	have := published.Parse(ep.Ports)
 	want, err := edit(ep, have)
-	if err == nil {
-		err = e.holder.hold(ep, published.Without(want, have))
-	}
 	if err != nil {
-		e.holder.keepOnly(gen, have)
-		return api.Errorf(api.FailedPrecondition, "endpoint %s: %v", ep.Attachment, err)
+		return err
 	}
 	if slices.Equal(ep.Ports, published.Texts(want)) {
 		return nil
@@ -73,7 +133,6 @@ func (e *Engine) changePorts(ctx context.Context, gen endpoint.Generation, by en
 	return e.host.EndConnections(ctx, ep, published.Without(have, want))
 }
 
-// setPortsLocked frees a port last, because no other server may get one that still has rules.
 func (e *Engine) setPortsLocked(ctx context.Context, ep endpoint.Endpoint, ports []published.Port) error {
 	now, err := e.store.Get(ep.Generation)
 	if err != nil {
@@ -83,9 +142,15 @@ func (e *Engine) setPortsLocked(ctx context.Context, ep endpoint.Endpoint, ports
 	if err != nil {
 		return err
 	}
-	err = errors.Join(e.ensureAll(ctx, now, e.policy.ObjectsOf(now)), e.host.Publish(ctx, now))
+	return e.applyPorts(ctx, now)
+}
+
+// applyPorts makes the kernel follow the ports of a record. It frees a port last, because no other server may get one
+// that still has rules.
+func (e *Engine) applyPorts(ctx context.Context, ep endpoint.Endpoint) error {
+	err := errors.Join(e.ensureAll(ctx, ep, e.policy.ObjectsOf(ep)), e.host.Publish(ctx, ep))
 	if err == nil {
-		e.holder.keepOnly(ep.Generation, ports)
+		e.holder.keepOnly(ep.Generation, published.Parse(ep.Ports))
 	}
 	return err
 }

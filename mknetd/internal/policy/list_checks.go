@@ -17,10 +17,10 @@ import (
 
 // CheckChange returns an error if a part of a change would have no effect on this endpoint.
 func (m *Manager) CheckChange(ep endpoint.Endpoint, c lists.Change) error {
-	const forJobs = "%s works only for a job of mknetd run or child run%s, and %s is none"
 	switch {
 	case len(c.Published) > 0 && !lists.IsJob(ep):
-		return api.Errorf(api.InvalidArgument, forJobs, "-p", " or to allow and revoke for a child", ep.Attachment)
+		return api.Errorf(api.InvalidArgument, "published: %s takes no ports here. A job takes them with each action, "+
+			"and a child or micro-VM with allow and revoke", ep.Attachment)
 	case c.Resets && hasOnlyRuntimePolicy(ep):
 		return api.Errorf(api.FailedPrecondition, "remove would also end the policy that the runtime has passed, and the "+
 			"network has none. Use mknetd policy set; with egressDefault: allow, that opens every site")
@@ -29,7 +29,8 @@ func (m *Manager) CheckChange(ep endpoint.Endpoint, c lists.Change) error {
 	case len(c.Entries.Denials) > 0 && c.OnlyCloses() && ep.Policy == "" && m.enforcer.HasList(m.enforcedEndpoint(ep)):
 		return api.Errorf(api.FailedPrecondition, "the pod has a list, so put the denial into its annotation mknet.internal/deny")
 	case len(c.Entries.HostPorts) > 0 && !hasRelay(ep):
-		return api.Errorf(api.InvalidArgument, forJobs, "localhost:PORT", " or for Docker and podman", ep.Attachment)
+		return api.Errorf(api.InvalidArgument, "localhost:PORT works only for a job of mknetd run or child run "+
+			"or for Docker and podman, and %s is none", ep.Attachment)
 	}
 	if err := RefuseHost(c.Entries.Rules); err != nil && hasRelay(ep) {
 		return Refusal(err)
@@ -39,7 +40,7 @@ func (m *Manager) CheckChange(ep endpoint.Endpoint, c lists.Change) error {
 
 // hasOnlyRuntimePolicy reports whether the endpoint would be open without the policy of its ADD.
 func hasOnlyRuntimePolicy(ep endpoint.Endpoint) bool {
-	return ep.RuntimePolicySum != 0 && ep.Policy != "" && ep.BasePolicy == "" && outlastsEndpoint(ep)
+	return ep.RuntimePolicySum != 0 && ep.Policy != "" && ep.BasePolicy == "" && HasRuntimePart(ep)
 }
 
 // hasRelay reports whether localhost:PORT is the only way from an endpoint to its host.

@@ -67,6 +67,30 @@ func TestANewEndpointInheritsOnlyWhatCloses(t *testing.T) {
 		n.Confine(t, "box", listed)
 		wantList(t, restart(t, w, "veth", list(listed, other)))
 	})
+	n.Run(t, "also if the next ADD has more", func(t *testing.T) {
+		ports := func(more string) node.Keys {
+			return node.WithPolicy(`{"egress":[{"to":[{"cidr":"0.0.0.0/0"}],"protocol":"tcp",` +
+				`"ports":[{"port":81},{"port":82}` + more + `]}]}`)
+		}
+		w := n.BootWorkload(t, "veth", "box", list(listed, other))
+		n.Confine(t, "box", listed)
+		w = restart(t, w, "veth", list(listed, other, "192.0.2.1"))
+		wantList(t, w)
+		edit(t, "policy", "remove", "box")
+		w = restart(t, w, "veth", ports(""))
+		n.Confine(t, "box", "0.0.0.0/0:81")
+		wantList(t, restart(t, w, "veth", ports(`,{"port":83}`)))
+	})
+	n.Run(t, "allow undoes a revocation for good", func(t *testing.T) {
+		w := n.BootWorkload(t, "veth", "box", list(listed))
+		edit(t, "policy", "revoke", "box", listed)
+		w = restart(t, w, "veth", list(listed))
+		edit(t, "policy", "allow", "box", listed)
+		for range 2 {
+			w = restart(t, w, "veth", list(listed))
+			wantList(t, w)
+		}
+	})
 	n.Run(t, "audit mode ends", func(t *testing.T) {
 		w := n.BootWorkload(t, "veth", "box", list(listed))
 		edit(t, "policy", "audit", "box")

@@ -137,6 +137,7 @@ func (p *Program) showEndpoint(ctx context.Context, c *client.Client, ep endpoin
 		return err
 	}
 	if form == "table" {
+		defer p.noteInheritance(ep)
 		return one.writeSummary(p.Stdout)
 	}
 	return p.print(form, one, nil)
@@ -151,6 +152,9 @@ func (p *Program) listEndpoints(ctx context.Context, c *client.Client, list []en
 		}
 	}
 	list = slices.DeleteFunc(list, func(ep endpoint.Endpoint) bool { return !filter.selects(ctx, ep, facts) })
+	if form == "table" || form == "wide" {
+		defer p.noteInheritance(list...)
+	}
 	return p.print(form, specapi.EndpointList{Endpoints: list}, func(w io.Writer) {
 		sortByName(list)
 		fmt.Fprint(w, "NAME\tADDRESS\tSTATE\tSHIM\tGENERATION")

@@ -60,6 +60,7 @@ func (p *Program) policyShow() *cobra.Command {
 			return p.showReplicas(cmd.Context(), c, form.output, args[0], found)
 		}
 		if _, err := c.EndpointPolicy(cmd.Context(), found[0].Generation); err != nil {
+			p.noteInheritance(found[0])
 			return err
 		}
 		return p.showOwn(cmd.Context(), c, found[0], form.output)
@@ -73,6 +74,7 @@ func (p *Program) showOwn(ctx context.Context, c *client.Client, ep endpoint.End
 	if err != nil {
 		return err
 	}
+	p.noteInheritance(ep)
 	ports := p.portLines(ctx, c, ep)
 	own := lists.Shown(ep.Policy, list)
 	switch form {
@@ -90,6 +92,15 @@ func (p *Program) showOwn(ctx context.Context, c *client.Client, ep endpoint.End
 	err = p.printPolicy(own)
 	p.printLines("# ", ports)
 	return err
+}
+
+// noteInheritance says what the endpoints have inherited, beside the output that scripts read.
+func (p *Program) noteInheritance(list ...endpoint.Endpoint) {
+	for _, ep := range list {
+		for _, line := range lists.Inheritance(ep) {
+			p.Note(line)
+		}
+	}
 }
 
 // printPolicy prints a policy as YAML. The denials stand on one line, which scripts read.

@@ -9,7 +9,7 @@ import (
 // summaryKeys are the fields of an endpoint that an operator needs, the most wanted first.
 const summaryKeys = `pod containerID network ifName mode state degraded needs deleteRequested shim offline
 	address subnet gateway pool ipam routes tunedRoutes ipv6 mac mtu dns ports
-	policies policy hostAccess podAccess ipMasq publishes noDNAT bandwidth
+	policies policy inherited hostAccess podAccess ipMasq publishes noDNAT bandwidth
 	tap device guest noDHCP kernelArgument
 	hostLink chain egress namespace binding generation createdAt connections traffic path counters`
 

@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/procfs"
 	dns "golang.org/x/net/dns/dnsmessage"
 
+	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
@@ -32,7 +33,6 @@ import (
 type listModel struct {
 	allowed, denied map[string]bool
 	audits          bool
-	replaced        bool // by `policy set`
 }
 
 // has looks for an entry that matches a site, by its name, a wildcard or its address.
@@ -61,18 +61,6 @@ func (m listModel) revokes(entry string) bool {
 	return m.allowed[entry] && !m.audits && (!has(rest, site{name: name}, port) || has(m.denied, site{name: name}, port))
 }
 
-// inherited returns the model of the next workload with the same ID. It has no more than its own first list.
-func (m listModel) inherited() listModel {
-	next := firstModel()
-	maps.Copy(next.denied, m.denied)
-	isOpen := m.allowed[firstEntry] || m.replaced && (m.audits || has(m.allowed, modelSites[0], "80"))
-	if !isOpen {
-		clear(next.allowed)
-	}
-	next.replaced = m.replaced
-	return next
-}
-
 type site struct{ name, address string }
 
 var (
@@ -98,6 +86,9 @@ type listUser struct {
 	model  listModel
 	second func(listModel) bool // whether a second network is open; nil if the workload cannot get one
 	reuse  func()               // gives its ID to a new workload; nil if no runtime does that
+	// These are nil unless a runtime states the list.
+	writers *twoWriters
+	put     func(entries []string)
 }
 
 // secondServer is on the host, behind a second network.
@@ -185,6 +176,10 @@ func playListEdits(t *testing.T, n *node.Node, users []*listUser, seed uint64, s
 		}
 		for _, u := range users {
 			edit, succeeds := u.model.next(roll)
+			if u.writers != nil && succeeds {
+				u.writers.edit(edit)
+				u.model = u.writers.sum()
+			}
 			if u == users[0] {
 				history = append(history, strings.Join(edit, " "))
 			}
@@ -197,13 +192,17 @@ func playListEdits(t *testing.T, n *node.Node, users []*listUser, seed uint64, s
 			n.Start(t)
 			makeRoom()
 		}
+		if step%3 == 1 {
+			history = append(history, playPut(t, n, users, random, step%2 == 0))
+		}
 		if step%6 == 5 {
 			history = append(history, "(IDs are used again)")
 		}
 		for _, u := range users {
 			if step%6 == 5 && u.reuse != nil {
 				u.reuse()
-				u.model = u.model.inherited()
+				u.writers.restart()
+				u.model = u.writers.sum()
 			}
 			u.mustFollowItsModel(t, n, history)
 		}
@@ -274,7 +273,6 @@ func (m *listModel) next(roll editRoll) (edit []string, succeeds bool) {
 		return []string{"enforce"}, true
 	case dice < 19:
 		m.audits = false
-		m.replaced = true
 		return []string{"set"}, true
 	}
 	*m = firstModel()
@@ -387,6 +385,11 @@ func startReusedUser(t *testing.T, n *node.Node, mode, name string) *listUser {
 	}
 	w := boot()
 	u := &listUser{Namespace: w.Namespace, kind: "workload of the mode " + mode, name: name, words: []string{name}}
+	u.writers = newTwoWriters()
+	u.put = func(entries []string) {
+		_, err := n.Client(t).SetRuntimePart(t.Context(), w.Endpoint.Generation, api.RuntimePart{Entries: entries})
+		netlab.Must(t, err)
+	}
 	u.reuse = func() {
 		w.Stop()
 		netlab.Must(t, n.Del(t, w.Endpoint))

@@ -14,11 +14,16 @@ func (s Set) Within(other Set) Set {
 
 // CoveredBy returns the rules and ports of localhost that open no more than the other set does.
 func (s Set) CoveredBy(other Set) Set {
+	return s.overlap(other.HostPorts, coveringGrants(other.Rules))
+}
+
+// coveringGrants returns the function that finds the grants of some rules that cover another one.
+func coveringGrants(rules []policy.GroupEgress) func(Grant) []Grant {
 	byDomain := map[string][]Grant{} // "" has the ranges of addresses
-	for _, g := range Grants(other.Rules...) {
+	for _, g := range Grants(rules...) {
 		byDomain[g.Peer.Domain] = append(byDomain[g.Peer.Domain], g)
 	}
-	return s.overlap(other.HostPorts, func(g Grant) (wider []Grant) {
+	return func(g Grant) (wider []Grant) {
 		patterns := []string{""}
 		if g.Peer.Domain != "" {
 			patterns = policy.Patterns(g.Peer.Domain)
@@ -27,7 +32,7 @@ func (s Set) CoveredBy(other Set) Set {
 			wider = append(wider, byDomain[pattern]...)
 		}
 		return slices.DeleteFunc(wider, func(w Grant) bool { return !w.covers(g) })
-	})
+	}
 }
 
 // covers reports whether g opens all that another grant opens on their common ports.
@@ -35,7 +40,8 @@ func (s Set) CoveredBy(other Set) Set {
 func (g Grant) covers(other Grant) bool {
 	hasAddresses := g.Peer.Private || !other.Peer.Private || other.Peer.Address.IsValid()
 	checksMore := g.Protocol.IsChecked() && other.Protocol != g.Protocol
-	return g.includesPeer(other) && hasAddresses && !checksMore
+	isSameGroup := g.Peer.Group != nil && g.hasPeerOf(other)
+	return (g.includesPeer(other) || isSameGroup) && hasAddresses && !checksMore
 }
 
 // overlap narrows each grant to the ports of its partners.

@@ -10,6 +10,8 @@
 //	printed.go  the forms that only mknetd writes
 //	request.go  the checks of a caller's ADD
 //	restart.go  what a new endpoint inherits from the last one with its ID
+//	revocations.go  what `policy set` drops, and what an allow undoes
+//	runtime.go  the part that a runtime states
 //	record.go   the list of an endpoint's record, also of one from before lists were stored
 //
 // No function here reads a file or asks the kernel. Package allowlist reads and spells the entries.
@@ -27,6 +29,8 @@ type List struct {
 	Networks  []Part    `json:"networks,omitempty"` // of a container
 	Operator  Edits     `json:"operator,omitzero"`
 	Container Container `json:"container,omitzero"`
+	// BaseDenials are the entries that come from the ADD's basePolicy. They stay if a runtime states another list.
+	BaseDenials allowlist.Set `json:"baseDenials,omitzero"`
 }
 
 // Part has the entries of one writer.
@@ -44,6 +48,8 @@ type Edits struct {
 	Learned allowlist.Set `json:"learned,omitzero"`
 	Revoked allowlist.Set `json:"revoked,omitzero"` // from the other parts, also if these get an entry later
 	Since   time.Time     `json:"since,omitzero"`   // earlier flows do not count for learning
+
+	RevokedRules *Document `json:"revokedRules,omitempty"` // as Revoked, for the rules that no entry can spell
 
 	Shared Part `json:"shared,omitzero"` // counts only while another part allows it too; see Following
 
@@ -72,7 +78,7 @@ func (e Edits) IsZero() bool { return e.Policy == nil && !e.Replaces && !e.isLis
 func (e Edits) hasNeighbours() bool { return !e.Replaces || e.KeepsNeighbours }
 
 func (e Edits) isList() bool {
-	return e.Part.isList() || !e.Learned.IsZero() || !e.Revoked.IsZero() || !e.Shared.IsZero()
+	return e.Part.isList() || !e.Learned.IsZero() || !e.Revoked.IsZero() || e.RevokedRules != nil || !e.Shared.IsZero()
 }
 
 // IsZero reports whether the workload has no policy of its own.
@@ -104,7 +110,7 @@ func (l List) parts() []Part {
 // over returns what the edits leave of another part.
 func (e Edits) over(p Part) Part {
 	if !e.Replaces {
-		return p.minus(e.Revoked)
+		return p.minus(e.Revoked).withoutRules(e.RevokedRules)
 	}
 	rest := p.outlasting(e.KeepsPorts)
 	if e.KeepsEgress {

@@ -293,7 +293,7 @@ func TestFaultyListsOfARequest(t *testing.T) {
 		`{"entries": "a.test"}`:            "cannot unmarshal",
 		`{"mode": "open"}`:                 "want enforce, audit or learn",
 		`{"entries": ["localhost:1-300"]}`: "at most 256",
-		`{"published": ["x"]}`:             "-p",
+		`{"published": ["x"]}`:             "published",
 
 		`{"deny": ["a.test"]}`: `has no key "deny"`,
 

@@ -120,6 +120,9 @@ func OfRequest(req api.CreateRequest) (List, error) {
 	if r.Policy.Spec().EgressDefault == "" && r.Mode == "" && r.Operator.IsZero() && len(r.Networks) == 0 {
 		r.Mode = api.ListEnforce
 	}
+	if err := r.readNone(); err != nil {
+		return l, fmt.Errorf("list: %w", err)
+	}
 	if req.Policy != "" {
 		r.Operator = l.Operator
 	}

@@ -41,11 +41,11 @@ func Parse(text api.LocalPorts) (s Set, _ error) {
 		}
 		more, err := loopback.ParsePublished(word)
 		if err != nil {
-			return s, fmt.Errorf("-p %.80q: %w", word, err)
+			return s, fmt.Errorf("published port %.80q: %w", word, err)
 		}
 		all = append(all, more...)
 		if len(all) > 1<<16 {
-			return s, errors.New("-p: these are more ports than a host has")
+			return s, errors.New("published: these are more ports than a host has")
 		}
 	}
 	seen := map[loopback.Port]bool{}

@@ -1,0 +1,131 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"reflect"
+	"slices"
+
+	nodepolicy "mknet/mknetd/internal/policy"
+	"mknet/mknetd/internal/policy/lists"
+	"mknet/mknetd/internal/records/published"
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+)
+
+// Tenants takes the statements of runtimes about their endpoints.
+type Tenants interface {
+	// SetRuntimePart calls list while the endpoint is locked, and returns the new record.
+	SetRuntimePart(
+		ctx context.Context, gen endpoint.Generation, list func(endpoint.Endpoint) (lists.List, error),
+		ports []published.Port, limit *endpoint.Bandwidth, peer endpoint.Process,
+	) (endpoint.Endpoint, api.PolicyChange, error)
+}
+
+// setRuntimePart replaces the list, the ports and the limit of an endpoint's runtime.
+func setRuntimePart(ctx context.Context, p *Parts, c *call) (any, error) {
+	part, whole, err := readRuntimePart(c.body)
+	if err != nil {
+		return nil, api.Errorf(api.InvalidArgument, "%s: body: %v", c.route.pattern, err)
+	}
+	ports, err := published.ParseFlags(part.Published)
+	if err != nil {
+		return nil, api.Errorf(api.InvalidArgument, "%v", err)
+	}
+	var next lists.List
+	state := func(ep endpoint.Endpoint) (_ lists.List, err error) {
+		next, err = statedList(p.Lists, ep, part, whole)
+		return next, err
+	}
+	ep, change, err := p.Tenants.SetRuntimePart(ctx, c.id, state, ports, part.Bandwidth, c.peer)
+	if err != nil {
+		return nil, err
+	}
+	reply := describeList(ep, next)
+	reply.Result = change.Results[0].Action
+	reply.Warnings = slices.Concat(change.Warnings, overrides(ep, next), lists.Inheritance(ep))
+	return reply, nil
+}
+
+// readRuntimePart reads the part itself, or the reply to a GET, which it then returns too.
+func readRuntimePart(body []byte) (_ api.RuntimePart, whole *api.List, err error) {
+	var keys map[string]json.RawMessage
+	if json.Unmarshal(body, &keys) == nil && keys["runtime"] != nil {
+		whole = new(api.List)
+		err = api.Decode(body, whole)
+		body = keys["runtime"]
+	}
+	if err != nil {
+		return api.RuntimePart{}, nil, err
+	}
+	part, err := lists.ReadRuntimePart(body)
+	return part, whole, err
+}
+
+// statedList returns the list of a locked endpoint with the runtime's new part.
+func statedList(node Lists, ep endpoint.Endpoint, part api.RuntimePart, whole *api.List) (lists.List, error) {
+	if !nodepolicy.HasRuntimePart(ep) {
+		return lists.List{}, api.Errorf(api.Unsupported,
+			"endpoint %s: a job or a container of Docker or podman has no runtime's part: edit its list by POST", ep.Attachment)
+	}
+	l, err := lists.Of(ep)
+	if err != nil {
+		return l, err
+	}
+	next, err := l.Stating(part)
+	if err != nil {
+		return l, nodepolicy.Refusal(err)
+	}
+	switch {
+	case whole != nil && !describes(*whole, l) && !describes(*whole, next):
+		return l, api.Errorf(api.FailedPrecondition, `the fields beside "runtime" are edited or outdated, and a PUT `+
+			`cannot apply them: send only the object in "runtime"`)
+	case ep.RuntimePolicySum != 0 && l.Operator.Replaces && !reflect.DeepEqual(l.Stated(ep), next.Stated(ep)):
+		return l, api.Errorf(api.FailedPrecondition, `endpoint %s: the "policy" of its ADD replaces each list: `+
+			`give the ADD a "list" instead`, ep.Attachment)
+	}
+	return next, node.CheckChange(ep, lists.Change{Action: api.ListSet, Entries: next.Entries})
+}
+
+// describes reports whether a reply has the sum of both writers as the list has it.
+func describes(reply api.List, l lists.List) bool {
+	want := l.Describe()
+	return reply.Mode == want.Mode && reply.Deny == want.Deny && slices.Equal(reply.Allow, want.Allow) &&
+		slices.Equal(reply.Entries, want.Entries) && slices.Equal(reply.Published, want.Published) &&
+		sameJSON(reply.Policy, want.Policy)
+}
+
+// sameJSON ignores the order of keys, which many clients change.
+func sameJSON(a, b endpoint.Policy) bool {
+	var valueA, valueB any
+	_ = json.Unmarshal([]byte(a), &valueA) // an empty one stays nil
+	_ = json.Unmarshal([]byte(b), &valueB)
+	return reflect.DeepEqual(valueA, valueB)
+}
+
+// describeList returns the reply to a GET, without its warnings.
+func describeList(ep endpoint.Endpoint, l lists.List) api.List {
+	reply := l.Describe()
+	if nodepolicy.HasRuntimePart(ep) {
+		reply.Runtime = l.Stated(ep)
+	}
+	return reply
+}
+
+// overrides warns of an operator's edits that change the effect of the runtime's part.
+func overrides(ep endpoint.Endpoint, l lists.List) (warnings []string) {
+	name := ep.Generation.Short()
+	if !l.Operator.IsZero() && ep.RuntimePolicySum == 0 {
+		warnings = append(warnings, "an operator's edits stay on top of this list until mknetd policy remove "+name)
+	}
+	for _, port := range ep.RevokedPorts {
+		if slices.Contains(ep.RuntimePorts, port) {
+			warnings = append(warnings, "an operator has closed the port "+port)
+		}
+	}
+	if ep.RuntimeBandwidth != nil {
+		warnings = append(warnings, "an operator's limit stays in force until the operator sets the runtime's limit, "+
+			ep.RuntimeBandwidth.String())
+	}
+	return warnings
+}
