@@ -109,6 +109,8 @@ type DeleteRequest struct {
 // DeleteReply names the deleted endpoint, if there was one.
 type DeleteReply struct {
 	Deleted endpoint.Generation `json:"deleted,omitzero"`
+	// Traffic has the final totals, also if a request with a generation is repeated. It is nil if they are unknown.
+	Traffic *Traffic `json:"traffic,omitempty"`
 }
 
 // BindRequest gives a READY endpoint to a sandbox generation: POST

@@ -80,7 +80,7 @@ func (c *Client) CheckEndpoint(ctx context.Context, gen endpoint.Generation, sel
 }
 
 // DeleteEndpoint deletes one generation (CNI DEL). If the endpoint does not exist, the
-// reply is zero and there is no error.
+// reply's Deleted is zero and there is no error.
 func (c *Client) DeleteEndpoint(ctx context.Context, gen endpoint.Generation) (api.DeleteReply, error) {
 	return ask(ctx, c, request{route: endpointRoute("DELETE", gen, "")}, checkDeleted(gen))
 }

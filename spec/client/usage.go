@@ -8,6 +8,7 @@ import (
 )
 
 // Usage returns the packets and bytes that have passed to and from an endpoint since its ADD. They never go down.
+// For the last 4,096 deleted endpoints, it returns the final totals.
 func (c *Client) Usage(ctx context.Context, gen endpoint.Generation) (api.Traffic, error) {
 	return ask[api.Traffic](ctx, c, request{route: endpointRoute("GET", gen, "/usage")}, nil)
 }

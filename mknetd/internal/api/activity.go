@@ -9,7 +9,9 @@ import (
 
 func activity(ctx context.Context, p *Parts, _ *call) (any, error) { return p.Activity.Activity(ctx) }
 
-func usage(ctx context.Context, p *Parts, c *call) (any, error) { return p.Endpoints.Usage(ctx, c.id) }
+func usage(ctx context.Context, p *Parts, c *call) (any, error) {
+	return p.Endpoints.Usage(ctx, c.selector())
+}
 
 func opened(ctx context.Context, p *Parts, c *call) (any, error) {
 	all, err := p.Endpoints.List(ctx, api.Filter{})

@@ -26,18 +26,20 @@ var replySent = crash.New("api.reply-sent")
 
 // call is a request with its state.
 type call struct {
-	s      *Server
-	route  *route // nil: the path does not exist
-	r      *http.Request
-	conn   *passConn // nil over TCP
-	peer   endpoint.Process
-	id     endpoint.Generation // generation or lease in the path
-	query  url.Values
-	body   []byte
-	ns     *os.File                        // nil after a handler has taken it
-	about  []any                           // log attributes from the handler
-	name   string                          // of the endpoint, for the log
-	answer func(http.ResponseWriter) error // writes a reply that is not JSON
+	s     *Server
+	route *route // nil: the path does not exist
+	r     *http.Request
+	conn  *passConn // nil over TCP
+	peer  endpoint.Process
+	id    endpoint.Generation // generation or lease in the path
+	// attachment is in the path, in place of a generation. If it has no endpoint, id is zero.
+	attachment endpoint.Attachment
+	query      url.Values
+	body       []byte
+	ns         *os.File                        // nil after a handler has taken it
+	about      []any                           // log attributes from the handler
+	name       string                          // of the endpoint, for the log
+	answer     func(http.ResponseWriter) error // writes a reply that is not JSON
 }
 
 // takeNS returns the descriptor. The caller owns it.
@@ -196,6 +198,9 @@ func (c *call) prepare(w http.ResponseWriter) error {
 		if len(values) != 1 {
 			return bad("query parameter %q occurs %d times", name, len(values))
 		}
+	}
+	if c.r.PathValue("network") != "" {
+		return c.findByAttachment()
 	}
 	if id := cmp.Or(c.r.PathValue("generation"), c.r.PathValue("lease")); id != "" {
 		c.id, err = endpoint.ParseGeneration(id)

@@ -56,7 +56,7 @@ func (c *call) setGeneration(sel *api.Selector) error {
 }
 
 func deleteByGeneration(ctx context.Context, p *Parts, c *call) (any, error) {
-	return p.Endpoints.Delete(ctx, api.DeleteRequest{Selector: api.Selector{Generation: c.id}}, nil, c.peer)
+	return p.Endpoints.Delete(ctx, api.DeleteRequest{Selector: c.selector()}, nil, c.peer)
 }
 
 func deleteBySelector(ctx context.Context, p *Parts, c *call, req api.DeleteRequest) (any, error) {

@@ -196,7 +196,7 @@ func (f *fake) SetBandwidth(context.Context, endpoint.Generation, endpoint.Bandw
 	return nil
 }
 
-func (f *fake) Usage(context.Context, endpoint.Generation) (specapi.Traffic, error) {
+func (f *fake) Usage(context.Context, specapi.Selector) (specapi.Traffic, error) {
 	return specapi.Traffic{}, nil
 }
 

@@ -18,6 +18,7 @@ type route struct {
 	ns      bool     // the request may have a namespace descriptor
 	remote  bool     // available over TCP too
 	quiet   bool     // called often, so logged only at level debug
+	deleted bool     // it also answers for an attachment without an endpoint
 	query   []string // allowed query parameters
 	do      handler
 }
@@ -61,7 +62,7 @@ var routes = []route{
 	{pattern: "GET /v1/endpoints/{generation}", kind: read, status: http.StatusOK, remote: true, do: getEndpoint},
 	{
 		pattern: "DELETE /v1/endpoints/{generation}", kind: change, status: http.StatusOK,
-		remote: true, do: deleteByGeneration,
+		remote: true, deleted: true, do: deleteByGeneration,
 	},
 	{
 		pattern: "POST /v1/delete", kind: change, status: http.StatusOK,
@@ -145,7 +146,7 @@ var routes = []route{
 	},
 	{
 		pattern: "GET /v1/endpoints/{generation}/usage", kind: read, status: http.StatusOK,
-		remote: true, quiet: true, do: usage,
+		remote: true, quiet: true, deleted: true, do: usage,
 	},
 	{pattern: "GET /v1/activity", kind: read, status: http.StatusOK, remote: true, quiet: true, do: activity},
 	{pattern: "GET /v1/addresses", kind: read, status: http.StatusOK, remote: true, query: []string{"name"}, do: opened},

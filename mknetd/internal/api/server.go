@@ -72,7 +72,9 @@ func New(cfg Config) (*Server, error) {
 	s := &Server{cfg: cfg, log: cfg.Log, limits: cmp.Or(cfg.Limits, DefaultLimits), mux: http.NewServeMux()}
 	s.limiters = s.limits.limiters()
 	for _, r := range routes {
-		s.mux.Handle(r.pattern, bound{s, &r})
+		for _, pattern := range r.patterns() {
+			s.mux.Handle(pattern, bound{s, &r})
+		}
 	}
 	if t := cfg.TCP; t != nil {
 		if t.TLS == nil || t.TLS.ClientCAs == nil || len(t.TLS.Certificates) == 0 && t.TLS.GetCertificate == nil {

@@ -43,6 +43,7 @@ func (e *Engine) Purge(ctx context.Context, say func(what string)) error {
 		e.links.RoutePools(nil, nil),
 		links.StopForwarding(),
 		e.store.SaveUsage(nil),
+		e.store.Bills().Remove(),
 		os.RemoveAll(config.CountDir(e.cfg.Socket)),
 		e.host.RemoveIPv6(ctx, say),
 	); err != nil {

@@ -11,17 +11,30 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// Usage returns the totals of an endpoint.
-func (e *Engine) Usage(ctx context.Context, gen endpoint.Generation) (api.Traffic, error) {
-	ep, err := e.store.Get(gen)
-	if err != nil {
-		return api.Traffic{}, err
+// Usage returns the totals of an endpoint, or the final ones if it is deleted.
+func (e *Engine) Usage(ctx context.Context, sel api.Selector) (traffic api.Traffic, _ error) {
+	ep, err := e.Find(sel)
+	if err == nil {
+		traffic, err = e.usage.Read(ctx, ep)
 	}
-	traffic, err := e.usage.Read(ctx, ep)
 	if errors.Is(err, os.ErrNotExist) {
-		err = api.Retryablef(api.Unavailable, "endpoint %s: the eBPF data path is not open (see mknetd doctor)", gen)
+		return traffic, api.Retryablef(api.Unavailable,
+			"endpoint %s: the eBPF data path is not open (see mknetd doctor)", ep.Generation)
+	}
+	if api.CodeOf(err) == api.NotFound {
+		if bill, found := e.store.Bills().Find(sel); found {
+			return bill.Traffic, nil
+		}
 	}
 	return traffic, err
+}
+
+// finalTotals returns the totals of a deleted endpoint, or nil if they are unknown.
+func (e *Engine) finalTotals(gen endpoint.Generation) *api.Traffic {
+	if bill, found := e.store.Bills().Find(api.Selector{Generation: gen}); found {
+		return &bill.Traffic
+	}
+	return nil
 }
 
 // Counters returns the last report of the endpoint's shim, with the packets and bytes of its usage. For a pod it
@@ -43,6 +56,7 @@ func (e *Engine) Counters(ctx context.Context, gen endpoint.Generation) (api.Cou
 
 // logDeleted logs the end of an endpoint that has no record any more, with its final totals.
 func (e *Engine) logDeleted(ep endpoint.Endpoint) {
+	e.usage.Bill(ep) // an endpoint with a damaged or lost record has no bill yet
 	traffic, err := e.usage.End(ep.Generation)
 	ep.State = endpoint.Deleting // after a failed ADD, ep still has the old state
 	logEvent(e.log, "deleted", ep, endpoint.Process{}, usageAttrs(ep, traffic, err)...)

@@ -119,7 +119,7 @@ func (s *Store) RestoreAll() (restored []string, err error) {
 	if err == nil {
 		f.moved = false
 	}
-	return restored, err
+	return append(restored, s.bills.restore()...), err
 }
 
 // followLocked opens and locks the folders that their paths lead to now.

@@ -46,6 +46,7 @@ type Config struct {
 		Notify(due wakeup.Signal)
 		SavedUsage() records.Usage
 		SaveUsage(map[endpoint.Generation]api.Traffic) error
+		Bills() *records.Bills
 	}
 	// Report returns the last counters of an endpoint's shim, or nil.
 	Report func(endpoint.Generation) *api.Counters
@@ -96,6 +97,22 @@ func (m *Meter) Read(ctx context.Context, ep endpoint.Endpoint) (api.Traffic, er
 func (m *Meter) Save(ctx context.Context, ep endpoint.Endpoint) {
 	_, err := m.Read(ctx, ep)
 	m.warn(ctx, ep, err)
+}
+
+// Bill stores the final totals of an endpoint that has no kernel objects any more. A failed ADD has no bill.
+func (m *Meter) Bill(ep endpoint.Endpoint) {
+	m.ledgers[ep.Generation[0]].Lock()
+	_, l, err := m.ledgerLocked(ep.Generation)
+	m.ledgers[ep.Generation[0]].Unlock()
+	totalsUnknown := err != nil && l.traffic() == api.Traffic{}
+	if totalsUnknown || ep.State == endpoint.Allocating {
+		return
+	}
+	bill := records.Bill{Generation: ep.Generation, Attachment: ep.Attachment, Traffic: l.traffic()}
+	if err := m.cfg.Store.Bills().Keep(bill); err != nil {
+		m.cfg.Log.Warn("cannot save the final totals, so a restart may lose them",
+			"generation", ep.Generation.String(), "err", err)
+	}
 }
 
 // End removes the ledger of an endpoint that has no record any more, and returns its final totals.

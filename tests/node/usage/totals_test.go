@@ -137,7 +137,8 @@ func TestAllViewsAgree(t *testing.T) {
 }
 
 func TestTotals(t *testing.T) {
-	node.NewDual(t).Share(t, testShortcutCountsForBothPods, testSegmentsCount, testLostLinkKeepsItsTotals)
+	node.NewDual(t).Share(t,
+		testShortcutCountsForBothPods, testSegmentsCount, testLostLinkKeepsItsTotals, testBillOutlivesTheEndpoint)
 }
 
 func testShortcutCountsForBothPods(t *testing.T, n *node.Node) {
@@ -226,8 +227,10 @@ func TestPurgeLogsTheTotals(t *testing.T) {
 	if got := loggedTotals(t, netlab.WriteFile(t, string(log)), w.Endpoint); got.ReceivedBytes < 100_000 {
 		t.Errorf("the final totals are %+v", got)
 	}
-	if _, err := os.Stat(n.Dir + "/state/usage.json"); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the copy of the totals is left: %v", err)
+	for _, file := range []string{"usage.json", "bills.jsonl"} {
+		if _, err := os.Stat(n.Dir + "/state/" + file); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("%s is left: %v", file, err)
+		}
 	}
 	n.Start(t)
 }
@@ -251,13 +254,15 @@ func TestRebootLogsTheTotals(t *testing.T) {
 			w.Sandbox.Remove(t)
 			netlab.Run(t, "sh", "-c", "rm -r /sys/fs/bpf/mknet*")
 			n.AnotherBoot(t)
+			var served api.Traffic
 			for range 2 { // the second start must not log it again
 				n.Start(t)
+				served = usageOf(t, n, w)
 				n.Stop(t)
 			}
 			got := loggedTotals(t, n.Dir+"/mknetd.log", w.Endpoint)
-			if got.SentBytes < 70_000 || got.ReceivedBytes < 140_000 {
-				t.Errorf("the final totals are %+v", got)
+			if got.SentBytes < 70_000 || got.ReceivedBytes < 140_000 || served != got {
+				t.Errorf("the final totals are %+v, and the route has %+v", got, served)
 			}
 		})
 	}

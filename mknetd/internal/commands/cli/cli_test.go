@@ -51,7 +51,7 @@ func (d *fakeDaemon) Find(sel specapi.Selector) (endpoint.Endpoint, error) {
 	return d.Get(context.Background(), sel.Generation)
 }
 
-func (d *fakeDaemon) Usage(context.Context, endpoint.Generation) (specapi.Traffic, error) {
+func (d *fakeDaemon) Usage(context.Context, specapi.Selector) (specapi.Traffic, error) {
 	return specapi.Traffic{}, nil
 }
 
