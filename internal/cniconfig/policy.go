@@ -51,15 +51,17 @@ func (p *parser) checkConfinement(m member) {
 			if isAllowList(c.key, string(c.raw)) {
 				p.add(types.ErrInvalidNetworkConfig, "capabilities."+clip(c.key), c.raw, misplacedList)
 			}
-			// Runtimes compare the name exactly, and pass nothing on without a match.
-			exact := c.key == "policy" && string(c.raw) == "true"
-			if strings.EqualFold(c.key, "policy") && !exact && string(c.raw) != "false" && p.Runtime.Policy == "" {
-				p.add(types.ErrInvalidNetworkConfig, "capabilities."+c.key, c.raw, `must be "policy": true, or the runtime passes no policy`)
-			}
+			p.checkDeclared(c, "policy", p.Runtime.Policy != "")
+			p.checkDeclared(c, "list", p.Runtime.List != "")
+			p.ExpectsList = p.ExpectsList || c.key == "list" && string(c.raw) == "true"
 		}
 	case "runtimeConfig":
 		for _, c := range m.members() {
 			switch key := "runtimeConfig." + clip(c.key); {
+			case strings.EqualFold(c.key, "list"):
+				if c.isNull() && !p.IsConfined() {
+					p.add(types.ErrInvalidNetworkConfig, key, c.raw, unset)
+				}
 			case policyKey.meant(c.key) == "":
 				p.findMisplaced(key, c, searchDepth)
 			case c.isNull() && p.Request.BasePolicy == "" && p.Runtime.Policy == "":
@@ -69,6 +71,21 @@ func (p *parser) checkConfinement(m member) {
 	case "args", "dns", "ipam":
 		p.findMisplaced(m.key, m, searchDepth)
 	}
+}
+
+// checkDeclared refuses a capability that only resembles this one. Runtimes compare the name exactly, and pass nothing
+// on without a match.
+func (p *parser) checkDeclared(c member, name string, passed bool) {
+	exact := c.key == name && string(c.raw) == "true"
+	if strings.EqualFold(c.key, name) && !exact && string(c.raw) != "false" && !passed {
+		p.add(types.ErrInvalidNetworkConfig, "capabilities."+c.key, c.raw,
+			"must be %q: true, or the runtime passes no %[1]s", name)
+	}
+}
+
+// IsConfined reports whether the configuration or the runtime gives the endpoint a list or a policy.
+func (c Config) IsConfined() bool {
+	return c.Request.List != "" || c.Runtime.List != "" || c.Request.BasePolicy != "" || c.Runtime.Policy != ""
 }
 
 // findMisplaced spares the labels and keys of other programs that are only called "policy" or "list".

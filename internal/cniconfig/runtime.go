@@ -21,10 +21,11 @@ type Runtime struct {
 	MAC          net.HardwareAddr // nil: any
 	IPs          []netip.Addr
 	DNS          endpoint.DNS
-	PortMappings json.RawMessage // nil: none
+	PortMappings []PortMapping
 	IPRanges     json.RawMessage // nil: none; for the IPAM plugin
 	Bandwidth    *endpoint.Bandwidth
 	Policy       endpoint.Policy
+	List         endpoint.List // see api.RuntimePart
 }
 
 func readRuntime(p *parser, raw json.RawMessage) error {
@@ -39,7 +40,7 @@ func readRuntime(p *parser, raw json.RawMessage) error {
 		case "null":
 			continue
 		case `""`, "[]", "{}":
-			if name != "policy" { // an empty value in a template must not open the endpoint
+			if name != "policy" && name != "list" { // an empty value in a template must not open the endpoint
 				continue // asks for nothing
 			}
 		}
@@ -63,11 +64,13 @@ func readRuntime(p *parser, raw json.RawMessage) error {
 		case "dns":
 			err = p.readRuntimeDNS(m.raw)
 		case "portmappings":
-			p.Runtime.PortMappings = m.raw
+			err = p.readPortMappings(m.raw)
 		case "ipranges":
 			p.Runtime.IPRanges = m.raw
 		case "policy":
 			err = readPolicy(m.raw, &p.Runtime.Policy)
+		case "list":
+			err = json.Unmarshal(m.raw, &p.Runtime.List)
 		case "bandwidth":
 			var b endpoint.Bandwidth
 			if json.Unmarshal(m.raw, &b) != nil {
@@ -76,7 +79,7 @@ func readRuntime(p *parser, raw json.RawMessage) error {
 				p.Runtime.Bandwidth = &b
 			}
 		default:
-			hint := didYouMean(m.key, []string{"mac", "ips", "dns", "ipRanges", "policy", "bandwidth"})
+			hint := didYouMean(m.key, []string{"mac", "ips", "dns", "ipRanges", "policy", "list", "portMappings", "bandwidth"})
 			p.add(types.ErrUnsupportedField, key, m.raw, "mk-cni does not have this capability%s", cmp.Or(hint, `; remove it from its "capabilities"`))
 		}
 		if err != nil {

@@ -38,9 +38,9 @@ var (
 	argsCNIKeys = nested{keys: []string{"ips"}, shared: true}
 	ipamKeys    = nested{keys: []string{"type"}, shared: true}
 	// The runtime may have no value for a capability. But an endpoint without its policy is open.
-	capabilityKeys = nested{keys: []string{"bandwidth", "dns", "ips", "ipRanges", "mac"}, shared: true}
+	capabilityKeys = nested{keys: []string{"bandwidth", "dns", "ips", "ipRanges", "mac", "portMappings"}, shared: true}
 	policyKey      = nested{keys: []string{"policy"}, shared: true, refuses: true}
-	listKey        = nested{keys: []string{"list"}}
+	listKey        = nested{keys: []string{"list"}, shared: true, refuses: true}
 )
 
 // checkSpelling looks at the nested objects of a top-level key. tap, guest and runtimeConfig
@@ -54,6 +54,7 @@ func (p *parser) checkSpelling(name string, raw json.RawMessage) {
 	case "capabilities":
 		p.checkKeys(name, raw, capabilityKeys)
 		p.checkKeys(name, raw, policyKey)
+		p.checkKeys(name, raw, listKey)
 	case "args":
 		p.checkKeys(name, raw, argsKeys)
 		p.checkBelow(name, raw, "cni", argsCNIKeys)

@@ -13,7 +13,7 @@ import (
 )
 
 func TestCheckInEachVersion(t *testing.T) {
-	for _, v := range supportedVersions[1:] { // CHECK came with 0.4.0
+	for _, v := range supportedVersions[2:] { // CHECK came with 0.4.0
 		l := newLab(t)
 		in := l.add()
 		in.version = v

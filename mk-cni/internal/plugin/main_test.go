@@ -151,7 +151,7 @@ func TestEnvironmentAndInputErrors(t *testing.T) {
 		{"unknown argument", invocation{verb: "ADD", netns: l.ns.Path(), args: "FOO=BAR"}, 4, []string{"CNI_ARGS", "FOO=BAR", "IgnoreUnknown"}},
 		{"MAC argument", invocation{verb: "ADD", netns: l.ns.Path(), members: `"mode":"multikernel"`, args: "MAC=02:00:00:00:00:01"}, 2, []string{"MAC", "02:00:00:00:00:01", "TUN"}},
 		{"mac capability", invocation{verb: "ADD", netns: l.ns.Path(), members: `"mode":"multikernel","runtimeConfig":{"mac":"02:00:00:00:00:01"}`}, 2, []string{"runtimeConfig.mac", "02:00:00:00:00:01"}},
-		{"portMappings capability", invocation{verb: "ADD", netns: l.ns.Path(), members: `"runtimeConfig":{"portMappings":[{"hostPort":80}]}`}, 2, []string{"portMappings", "portmap"}},
+		{"portMappings capability", invocation{verb: "ADD", netns: l.ns.Path(), members: `"mode":"veth","runtimeConfig":{"portMappings":[{"hostPort":80,"containerPort":80}]}`}, 2, []string{"portMappings", "portmap"}},
 		{"two addresses", invocation{verb: "ADD", netns: l.ns.Path(), members: `"runtimeConfig":{"ips":["172.30.0.6","172.30.0.10"]}`}, 2, []string{"172.30.0.10"}},
 		{"a capability twice", invocation{verb: "ADD", netns: l.ns.Path(), members: `"runtimeConfig":{"bandwidth":{"ingressRate":1},"Bandwidth":{"ingressRate":2}}`}, 7, []string{"runtimeConfig.Bandwidth", "twice"}},
 		{"not first in the chain", invocation{verb: "ADD", netns: l.ns.Path(), members: `"prevResult":{"cniVersion":"1.1.0"}`}, 7, []string{"prevResult", "first"}},

@@ -12,7 +12,7 @@ import (
 )
 
 // supportedVersions are the CNI versions that mk-cni speaks, oldest first.
-var supportedVersions = []string{"0.3.1", "0.4.0", "1.0.0", "1.1.0"}
+var supportedVersions = []string{"0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"}
 
 // versionSilence is how long to wait for input. VERSION needs none, but on a busy machine the
 // caller may write late, and the answer depends on its version.

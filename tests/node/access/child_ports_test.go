@@ -47,7 +47,8 @@ func TestChildPorts(t *testing.T) {
 	for _, kind := range []string{"multikernel", "tap", "clone"} {
 		n.Run(t, kind, func(t *testing.T) { portOpensNothingElse(t, n, kind) })
 	}
-	n.Share(t, testTakenPorts, testPortsOfAGroupMember, testOwnPortOfPortmap, testLifeOfAPort)
+	n.Share(t, testTakenPorts, testPortsOfAGroupMember, testOwnPortOfPortmap, testLifeOfAPort,
+		testListOfTheRuntime, testPortMappings)
 }
 
 func portOpensNothingElse(t *testing.T, n *node.Node, kind string) {

@@ -36,7 +36,7 @@ var shippedLists = map[string]string{
 // generatedList returns a list with some of ptp's keys.
 func generatedList(r *rand.Rand) string {
 	pick := func(choices ...string) string { return choices[r.IntN(len(choices))] }
-	return `"cniVersion": "` + pick("0.3.1", "0.4.0", "1.0.0", "1.1.0") + `", "plugins": [` +
+	return `"cniVersion": "` + pick("0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0") + `", "plugins": [` +
 		pick("", `{"type": "loopback"}, `) +
 		`MAIN, "ipMasq": true` + pick("", `, "mtu": 1400`, `, "mtu": 0`) + pick("", `, "ipMasqBackend": "iptables"`) +
 		pick("", `, "dns": {}`, `, "dns": {"nameservers": ["192.0.2.53"], "search": ["a.test"]}`) +

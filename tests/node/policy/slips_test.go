@@ -57,7 +57,13 @@ func TestSlipsGiveNoOpenEndpoint(t *testing.T) {
 		`"dns":{"list":SITES}`:                                                "dns.list",
 		`"ipam":{"type":"static","list":SITES}`:                               "ipam.list",
 		`"capabilities":{"list":SITES}`:                                       "capabilities.list",
-		`"runtimeConfig":{"list":SITES}`:                                      "runtimeConfig.list",
+		`"capabilities":{"List":true}`:                                        "capabilities.List",
+		`"capabilities":{"lists":true}`:                                       "capabilities.lists",
+		`"capabilities":{"list":true}`:                                        "has passed no list",
+		`"runtimeConfig":{"list":null}`:                                       "runtimeConfig.list",
+		`"runtimeConfig":{"list":""}`:                                         "runtimeConfig.list",
+		`"runtimeConfig":{"list":[]}`:                                         "runtimeConfig.list",
+		`"runtimeConfig":{"lists":SITES}`:                                     "runtimeConfig.lists",
 		`"runtimeConfig":{"bandwidth":{"list":SITES}}`:                        "bandwidth.list",
 	} {
 		refused(members, add(members, ""), key)
