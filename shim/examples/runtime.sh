@@ -16,18 +16,27 @@ fail() {
 	exit 1
 }
 
+# Takes 10mbit, or ingress=10mbit,egress=2mbit. The API counts bits per second.
+set_limit() {
+	for rate in ${1//,/ }; do
+		[[ $rate =~ ^((ingress|egress)=)?([0-9.]+[kmg]?)bit$ ]] || fail "--bandwidth needs a rate such as 10mbit"
+		bits=$(numfmt --from=si "${BASH_REMATCH[3]^^}")
+		for direction in ${BASH_REMATCH[2]:-ingress egress}; do
+			part=$(jq ".bandwidth.${direction}Rate = $bits" <<<"$part")
+		done
+	done
+}
+
 usage="usage: runtime.sh [FLAG...] NAME AGENT-URL LAUNCHER... (NAME has only a-z, 0-9 and -)"
 flags=()
-ports=()
-entries=
-bandwidth=
+part='{"mode": "none"}' # the tenant's list, ports and limit
 wakes=false
 parked=false
 while [[ ${1-} = --* ]]; do
 	case $1 in
-	--allow=*) entries+=${entries:+,}$(jq -n --arg entry "${1#*=}" '$entry') ;;
-	--publish=*) ports+=("$1") ;;
-	--bandwidth=?*) bandwidth=${1#*=} ;;
+	--allow=*) part=$(jq --arg entry "${1#*=}" '.mode = "enforce" | .entries += [$entry]' <<<"$part") ;;
+	--publish=*) part=$(jq --arg port "${1#*=}" '.published += [$port]' <<<"$part") ;;
+	--bandwidth=?*) set_limit "${1#*=}" ;;
 	--wake) wakes=true ;;
 	--share-*) flags+=("$1") ;;
 	*) fail "$usage" ;;
@@ -46,7 +55,7 @@ export CNI_PATH=${CNI_PATH:-/opt/cni/bin}
 # Sends ADD or DEL. Code 11 means that mknetd is away or busy.
 cni() {
 	local config='{"cniVersion": "1.0.0", "name": "vms", "type": "mk-cni", "mode": "multikernel"'
-	[[ $1 = DEL || -z $entries ]] || config+=", \"list\": {\"entries\": [$entries]}"
+	config+=', "capabilities": {"list": true}, "runtimeConfig": {"list": '$part'}'
 	until reply=$(CNI_COMMAND=$1 CNI_CONTAINERID=$name CNI_NETNS=$netns CNI_IFNAME=eth0 \
 		PATH=$CNI_PATH mk-cni <<<"$config}"); do
 		[[ $reply =~ \"code\":\ *11, ]] || fail "$1 has failed: $reply"
@@ -90,8 +99,6 @@ boot() {
 	mkdir -m 700 "$dir"
 	ip netns add "vm-$name"
 	cni ADD
-	[[ -z $bandwidth ]] || mknetd bandwidth -- "$endpoint" "$bandwidth" >&2
-	[[ ${#ports[@]} = 0 ]] || mknetd policy allow "$endpoint" "${ports[@]}" >&2
 	mk-shim token "$dir/token"
 	token=$(od -An -v -tx1 "$dir/token" | tr -d ' \n')
 	cat /proc/sys/kernel/random/uuid >"$dir/generation"
@@ -140,11 +147,11 @@ remove() {
 		signal_child KILL
 		sleep 0.05
 	done
-	if [[ -e $dir/token ]]; then # if mknetd is away, its log gets the usage at the DEL
-		curl -sS -m 10 --unix-socket /run/mknetd.sock http://mknetd/v1/activity | jq -r --arg name "$name" \
-			'.endpoints[]? | select(.network == "vms" and .containerID == $name) | "usage: \(.traffic)"' >&2 || true
-	fi
 	cni DEL
+	if [[ -e $dir/token ]]; then # if mknetd is away, ask it later
+		curl -fsS -m 10 --unix-socket /run/mknetd.sock "http://mknetd/v1/attachments/$endpoint/usage" |
+			jq -r '"usage: \(.)"' >&2 || true
+	fi
 	[[ ! -e $netns ]] || ip netns del "vm-$name"
 	rm -rf "$dir"
 }

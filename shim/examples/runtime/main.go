@@ -43,9 +43,8 @@ type child struct {
 
 // tenant has the settings from the flags.
 type tenant struct {
-	entries, ports []string
-	limit          endpoint.Bandwidth
-	wakes          bool // a packet resumes the parked child
+	part  api.RuntimePart
+	wakes bool // a packet resumes the parked child
 }
 
 const usage = "usage: runtime [FLAG...] NAME AGENT-URL LAUNCHER... (NAME has only a-z, 0-9 and -)"
@@ -53,20 +52,22 @@ const usage = "usage: runtime [FLAG...] NAME AGENT-URL LAUNCHER... (NAME has onl
 func main() {
 	log.SetFlags(0)
 	args := os.Args[1:]
-	var t tenant
+	t := tenant{part: api.RuntimePart{Mode: api.ListNone}}
+	var limit endpoint.Bandwidth
 	var flags []string
 	for ; len(args) > 0 && strings.HasPrefix(args[0], "--"); args = args[1:] {
 		switch flag, value, _ := strings.Cut(args[0], "="); flag {
 		case "--allow":
-			t.entries = append(t.entries, value)
+			t.part.Mode = api.ListEnforce
+			t.part.Entries = append(t.part.Entries, value)
 		case "--publish":
-			t.ports = append(t.ports, value)
+			t.part.Published = append(t.part.Published, value)
 		case "--bandwidth":
-			limit, err := t.limit.Edit(value)
-			if err != nil {
+			var err error
+			if limit, err = limit.Edit(value); err != nil {
 				log.Fatal(err)
 			}
-			t.limit = limit
+			t.part.Bandwidth = limit.OrNil()
 		case "--wake":
 			t.wakes = true
 		case "--share-network", "--share-vsock":
@@ -156,20 +157,9 @@ func (c child) provision(ctx context.Context, generation string, t tenant) error
 	request := api.ProvisionRequest{Sandbox: endpoint.Sandbox{ID: c.name, Generation: generation}}
 	request.Attachment = c.attachment
 	request.RequestID = generation // a repeated call gets the same endpoint
-	request.Publishes = len(t.ports) > 0
-	request.Bandwidth = t.limit.OrNil()
-	if len(t.entries) > 0 {
-		list, _ := json.Marshal(map[string][]string{"entries": t.entries}) // it has only strings
-		request.List = endpoint.List(list)
-	}
-	return retry(ctx, func() (any, error) {
-		reply, err := c.mknetd.Provision(context.Background(), request)
-		if err != nil || len(t.ports) == 0 {
-			return nil, err
-		}
-		ports := api.LocalPorts{Published: t.ports}
-		return c.mknetd.OpenLocalPorts(context.Background(), reply.Endpoint.Generation, ports)
-	})
+	request.Publishes = len(t.part.Published) > 0
+	request.List = t.part.List()
+	return retry(ctx, func() (any, error) { return c.mknetd.Provision(context.Background(), request) })
 }
 
 // carry runs one shim after the other, and returns the status of the child's job.
@@ -273,17 +263,6 @@ func (c child) signal(s syscall.Signal) {
 	}
 }
 
-// printUsage prints the totals of the endpoint, if it exists. If mknetd is away, its log gets them at the DEL.
-func (c child) printUsage() {
-	all, _ := c.mknetd.Activity(context.Background())
-	for _, ep := range all.Endpoints {
-		if ep.Attachment == c.attachment {
-			text, _ := json.Marshal(ep.Traffic) // it has only numbers
-			log.Printf("usage: %s", text)
-		}
-	}
-}
-
 // remove removes child, endpoint and files. Any of them may be missing.
 func (c child) remove(ctx context.Context) error {
 	if err := os.RemoveAll(c.dir + "/generation"); err != nil { // first, so that no runtime resumes a dying child
@@ -293,9 +272,15 @@ func (c child) remove(ctx context.Context) error {
 		c.signal(syscall.SIGKILL)
 		time.Sleep(50 * time.Millisecond)
 	}
-	c.printUsage()
 	request := api.DeleteRequest{Selector: api.Selector{Attachment: c.attachment}}
-	err := retry(ctx, func() (any, error) { return c.mknetd.Delete(context.Background(), request, nil) })
+	err := retry(ctx, func() (any, error) {
+		reply, err := c.mknetd.Delete(context.Background(), request, nil)
+		if reply.Traffic != nil {
+			text, _ := json.Marshal(reply.Traffic) // it has only numbers
+			log.Printf("usage: %s", text)
+		}
+		return reply, err
+	})
 	return errors.Join(err, os.RemoveAll(c.dir))
 }
 

@@ -54,7 +54,7 @@ func TestPages(t *testing.T) {
 				t.Fatalf("%v\n%s", err, out)
 			}
 			// The text blocks of other pages are not the output of their commands.
-			if slices.Contains([]string{"run.md", "lists.md"}, filepath.Base(page)) {
+			if slices.Contains([]string{"run.md", "lists.md", "runtime.md"}, filepath.Base(page)) {
 				WantOutput(t, page, string(out))
 			}
 		})
