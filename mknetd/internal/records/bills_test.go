@@ -76,7 +76,8 @@ func TestBillsKeepTheLast(t *testing.T) {
 		t.Errorf("the file has %d bills", stored)
 	}
 	other := endpoint.Attachment{Network: "vms", ContainerID: "other", IfName: "eth0"}
-	for _, sel := range []api.Selector{{}, {Attachment: other}, {Generation: kept[len(kept)-1].Generation, Attachment: other}} {
+	latest := kept[len(kept)-1].Generation
+	for _, sel := range []api.Selector{{}, {Attachment: other}, {Generation: latest, Attachment: other}} {
 		if got, found := s.Bills().Find(sel); found {
 			t.Errorf("%+v finds %+v", sel, got)
 		}
