@@ -74,6 +74,7 @@ type Flow struct {
 	HTTP       bool     `json:"http,omitempty"`       // an http rule has
 	HandedOver bool     `json:"handedOver,omitempty"` // Peer is the `address` of the name's rule
 	Proxied    bool     `json:"proxied,omitempty"`    // a request to the company's proxy
+	Trace      bool     `json:"trace,omitempty"`      // `mknetd trace` has sent the packet
 	QueryType  string   `json:"queryType,omitempty"`  // "A", "TXT"
 
 	Rule  string `json:"rule,omitempty"`  // "endpoint egress[0]", "NetworkACL/office default"
@@ -99,6 +100,9 @@ type FlowRequest struct {
 	Peer      netip.Prefix `json:"peer,omitzero"`
 	Port      uint16       `json:"port,omitempty"`
 	Name      string       `json:"name,omitempty"` // "example.org", "*.example.org" or "*"
+
+	// Traces adds the records of `mknetd trace`, which are no traffic of a workload.
+	Traces bool `json:"traces,omitempty"`
 }
 
 // FlowPage has records, the oldest first.
@@ -109,19 +113,27 @@ type FlowPage struct {
 	Ended bool   `json:"ended,omitempty"` // the endpoint is deleted or no longer recorded
 	// Replicas is set if several endpoints share the name in the request. The page has the
 	// records of all, also of deleted ones.
-	Replicas bool `json:"replicas,omitempty"`
+	Replicas bool     `json:"replicas,omitempty"`
+	Gap      *FlowGap `json:"gap,omitempty"`
+}
+
+// FlowGap says that mknetd's history begins after Since of the request, for example because of a reboot.
+type FlowGap struct {
+	HistoryBegins time.Time `json:"historyBegins"`
+	File          string    `json:"file,omitempty"` // the key flows.file; it and its rotated files may have the rest
 }
 
 // FlowSummaryRequest asks mknetd to count flow records: POST /v1/flows/summary -> 200 FlowSummary. The answer is
 // ResourceExhausted if that would take too much of mknetd's memory. Narrow the filter then, or read the pages.
 type FlowSummaryRequest struct {
-	Filter   FlowRequest `json:"filter,omitzero"`    // without After and Wait
+	Filter   FlowRequest `json:"filter,omitzero"`    // without After, Wait and Traces
 	MaxPorts int         `json:"maxPorts,omitempty"` // of each row; 0: all
 }
 
 // FlowSummary has rows, sorted by endpoint, verdict, direction, peer and name.
 type FlowSummary struct {
 	Rows []FlowRow `json:"rows"`
+	Gap  *FlowGap  `json:"gap,omitempty"`
 }
 
 // FlowRow counts the records with one name and verdict. A flow without a name counts for its peer.

@@ -231,6 +231,7 @@ var bodies = []any{
 	api.Flow{},
 	api.FlowRequest{},
 	api.FlowPage{},
+	api.FlowGap{},
 	api.FlowSummaryRequest{},
 	api.FlowSummary{},
 	api.FlowRow{},

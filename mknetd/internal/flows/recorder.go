@@ -77,6 +77,14 @@ func (r *Recorder) Settle(id uint64) { r.log.Load().Settle(id) }
 // End notes that an endpoint is deleted. Its records stay.
 func (r *Recorder) End(id uint64) { r.log.Load().Unwatch(id, true) }
 
+// Expect marks the records of a trace's packet until you call end.
+func (r *Recorder) Expect(t flowlog.Trace) (end func()) {
+	if log := r.log.Load(); log != nil {
+		return log.Expect(t)
+	}
+	return func() {}
+}
+
 func (r *Recorder) isRecorded(ep enforcer.Endpoint, tiers []spec.Rules) bool {
 	if r.Config.Flows.Record != config.RecordSandboxes {
 		return r.Config.Flows.Record == config.RecordAll

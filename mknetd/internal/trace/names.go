@@ -162,6 +162,7 @@ func (t *Tracer) askAsSender(
 		return nil, err
 	}
 	j = j.asking(server, query)
+	j.isNewName = len(open) == 0
 	reply, err := t.exchange(ctx, j)
 	if err != nil {
 		return nil, err
@@ -191,7 +192,7 @@ func (t *Tracer) askAsSender(
 		}
 		return found, nil
 	case reply.RCode == dns.RCodeNameError && j.sender.Denied != "":
-		why += ". If a CNAME leads to a denied name, mknetd flows has that denial"
+		why += ". If a CNAME leads to a denied name, mknetd flows --traces has that denial"
 	}
 	s.Outcome, s.Why = api.Dropped, s.Why+map[bool]string{true: ", but", false: ", and"}[isListed]+" a query has opened no address: "+why
 	return nil, nil
@@ -241,6 +242,7 @@ func (t *Tracer) exchange(ctx context.Context, j job) (*dns.Message, error) {
 		if got.err != nil || sent == queries || ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
+		t.announce(j, s)
 		if err := s.send(); err != nil {
 			return nil, fmt.Errorf("send a query from %s to %s: %w", j.From, j.To, err)
 		}

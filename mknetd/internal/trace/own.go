@@ -3,9 +3,13 @@ package trace
 import (
 	"encoding/binary"
 	"net/netip"
+	"strings"
 
+	dns "golang.org/x/net/dns/dnsmessage"
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/flows/flowlog"
+	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/spec/endpoint"
 )
 
@@ -16,10 +20,28 @@ type ownPort struct {
 }
 
 // announce declares the packet that a socket is about to send, so that nobody takes it for a workload's.
-func (t *Tracer) announce(s *socket) {
+func (t *Tracer) announce(j job, s *socket) {
 	key := ownPort{s.number(), s.sourcePort}
 	t.sending.Store(key, s)
 	s.atClose = append(s.atClose, func() { t.sending.CompareAndDelete(key, s) })
+	if t.Expect == nil {
+		return
+	}
+	own := flowlog.Trace{
+		From:       j.From,
+		To:         netip.AddrPortFrom(j.To, j.Port),
+		Protocol:   uint16(j.Protocol),
+		SourcePort: s.sourcePort,
+		IsNewName:  j.isNewName,
+	}
+	if j.sender != nil {
+		own.Sender = datapath.Identity(j.sender.Generation)
+	}
+	if query := new(dns.Message); query.Unpack(j.payload) == nil && len(query.Questions) == 1 {
+		own.Name = strings.TrimSuffix(query.Questions[0].Name.String(), ".")
+		own.QueryType = uint16(query.Questions[0].Type)
+	}
+	s.atClose = append(s.atClose, t.Expect(own))
 }
 
 // IsOwn reports whether an IP packet on its way to a child belongs to the probe or to a running trace.

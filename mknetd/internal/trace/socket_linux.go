@@ -71,7 +71,7 @@ func (t *Tracer) send(j job) (*socket, error) {
 		if j.Protocol == policy.ICMP {
 			s.sourcePort = echoID
 		}
-		t.announce(s)
+		t.announce(j, s)
 		err = s.begin()
 	}
 	switch {

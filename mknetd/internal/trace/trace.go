@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"mknet/internal/linux/netns"
+	"mknet/mknetd/internal/flows/flowlog"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/names/targets"
@@ -57,6 +58,8 @@ type Tracer struct {
 	// Resolver returns an error if mknet's resolver does not run.
 	Resolver func() error
 	Log      *slog.Logger
+	// Expect marks the flow records of a packet until end is called. It may be nil.
+	Expect func(flowlog.Trace) (end func())
 
 	// For the probe.
 	Uplinks       func(endpoint.Family) []string
@@ -93,12 +96,13 @@ type job struct {
 	dropping *api.DroppingRule
 	// sender is the endpoint with address From, and ns its namespace. Both are nil if this
 	// host sends.
-	sender   *endpoint.Endpoint
-	ns       *netns.Namespace
-	lastHops []api.TraceStation
-	name     string // by which the user has named To, if any
-	paired   bool   // the sender has resolved it to To
-	mayAudit bool   // all names resolve, so a hello without a rule may pass
+	sender    *endpoint.Endpoint
+	ns        *netns.Namespace
+	lastHops  []api.TraceStation
+	name      string // by which the user has named To, if any
+	paired    bool   // the sender has resolved it to To
+	mayAudit  bool   // all names resolve, so a hello without a rule may pass
+	isNewName bool   // the job is a query, and the sender has no address for its name yet
 	// closedPrivate is true if a listed name has the private address To, and no rule for
 	// the name opens such addresses.
 	closedPrivate bool

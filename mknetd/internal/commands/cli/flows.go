@@ -58,6 +58,7 @@ func (p *Program) flowsCommand() *cobra.Command {
 		if err := f.parse(args); err != nil {
 			return err
 		}
+		p.warnOfGap(cmd.Context(), c, f.req)
 		if f.suggest {
 			return p.suggestPolicy(cmd.Context(), c, f.req, suggest.Options{WithDenied: f.denied})
 		}
@@ -75,6 +76,7 @@ func (p *Program) flowsCommand() *cobra.Command {
 	flags.StringVar(&f.peer, "peer", "", "filter by the peer's address or CIDR")
 	flags.Var((*port)(&f.req.Port), "port", "filter by destination `PORT`")
 	flags.StringVar(&f.req.Name, "name", "", "filter by domain name, or a pattern such as '*.example.org'")
+	flags.BoolVar(&f.req.Traces, "traces", false, "also show the packets that mknetd trace has sent")
 	f.form.register(cmd)
 	flags.BoolVar(&f.summary, "summary", false, "count the lookups and flows of each name and verdict")
 	flags.BoolVar(&f.suggest, "suggest", false, "print the smallest policy for the allowed flows")
@@ -91,6 +93,8 @@ func (f *flowFlags) parse(args []string) (err error) {
 		return errors.New("--suggest does not go with --follow, --output json or --verdict")
 	case f.summary && (f.req.Wait || f.suggest):
 		return errors.New("--summary does not go with --follow or --suggest")
+	case f.req.Traces && (f.summary || f.suggest):
+		return errors.New("--traces does not go with --summary or --suggest")
 	case f.denied && !f.suggest:
 		return errors.New("--with-denied needs --suggest")
 	}
@@ -105,6 +109,27 @@ func (f *flowFlags) parse(args []string) (err error) {
 		return fmt.Errorf("--peer %q: must be an address or a CIDR; for a domain name use --name", f.peer)
 	}
 	return nil
+}
+
+// warnOfGap says if the history begins after --since, so that no result passes for an all-clear.
+func (p *Program) warnOfGap(ctx context.Context, c *client.Client, req specapi.FlowRequest) {
+	if req.Since.IsZero() {
+		return
+	}
+	var gap *specapi.FlowGap
+	_ = c.Flows(ctx, req, func(page specapi.FlowPage) error { // the next request reports an error
+		gap = page.Gap
+		return errors.New("one page is enough")
+	})
+	if gap == nil {
+		return
+	}
+	rest := "To keep records across a reboot, set the key flows.file."
+	if gap.File != "" {
+		rest = fmt.Sprintf("Look for earlier records in %s and its rotated files, such as %[1]s.old.", gap.File)
+	}
+	fmt.Fprintf(p.Stderr, "mknetd: the history begins after --since, at %s. %s\n",
+		gap.HistoryBegins.Local().Format(time.RFC3339), rest)
 }
 
 func (p *Program) showFlows(ctx context.Context, c *client.Client, req specapi.FlowRequest, form output) error {
@@ -221,6 +246,9 @@ func flowLine(f summary.Line, form output, withEndpoint bool) string {
 	line += fmt.Sprintf("%-5s %-4s %-21s %-20s %s", f.Verdict, f.Protocol, summary.Target(f.Flow), cmp.Or(f.Name, "-"),
 		quote.ASCII(strings.TrimSpace(f.Rule+" "+f.Entry)))
 	line += summary.Remarks(f.Note, f.Searched)
+	if f.Trace {
+		line += " (trace)"
+	}
 	if f.Proxied {
 		line += " (through the proxy)"
 	}

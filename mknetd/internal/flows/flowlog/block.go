@@ -109,7 +109,8 @@ func decodeHead(b []byte) head {
 }
 
 // stored is the frame of a record: seq, time, flags, protocol, own port, peer's port, peer
-// (of a loss: its count), number of other names, rule, name, other names.
+// (of a loss: its count), number of other names, rule, name, other names. The record
+// of a trace has one more byte, traceByte.
 type stored []byte
 
 const (
@@ -120,6 +121,7 @@ const (
 	tlsFlag, handedOverFlag          = 1 << 7, 1 << 8
 	httpFlag                         = 1 << 9
 	proxiedBit                       = 1 << 15 // in the protocol of a flow, because all flags are taken
+	traceByte                        = 1
 )
 
 var notes = map[flowring.Note]string{
@@ -150,6 +152,9 @@ func encodeRecord(b []byte, seq uint64, r *flowring.Record, rule string, others 
 	b = appendText(appendText(append(append(b, peer[:]...), byte(len(others))), rule), r.Name)
 	for _, name := range others {
 		b = appendText(b, name)
+	}
+	if r.Traced {
+		b = append(b, traceByte)
 	}
 	return b
 }
@@ -199,6 +204,7 @@ func (s stored) flow(o *owner) api.Flow {
 		name, rest = cutText(rest)
 		f.OtherNames = append(f.OtherNames, quote.Domain(name))
 	}
+	f.Trace = len(rest) > 0 && rest[0]&traceByte != 0
 	protocol := policy.Protocol(order.Uint16(s[18:]))
 	if s.has(flowring.Query) {
 		f.Protocol, f.QueryType = api.FlowDNS, strings.TrimPrefix(dnsmessage.Type(protocol).String(), "Type")

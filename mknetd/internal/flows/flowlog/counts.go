@@ -11,6 +11,7 @@ import (
 
 func (l *endpointLog) count(r *flowring.Record) {
 	switch {
+	case r.Traced:
 	case r.Flags&flowring.Denied != 0:
 		l.counts.Denied++
 		l.noteDenied(r)

@@ -67,6 +67,7 @@ type Log struct {
 	mu      sync.Mutex
 	history *history
 	legends legends
+	traces  []*expected
 	closed  bool
 	added   chan struct{} // closed by the next record
 
@@ -213,6 +214,8 @@ func (l *Log) drainLocked() error {
 			others = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == string(r.Name) })
 		}
 		log := l.logLocked(r.Endpoint)
+		l.markTraceLocked(log, r)
+		others = log.withoutTracedNames(r, others)
 		if r.Hello == flowring.HelloUnpaired && !r.HTTP && !l.cfg.HasTLSRule(log.address, string(r.Name)) {
 			r.Hello = flowring.HelloNotListed
 		}

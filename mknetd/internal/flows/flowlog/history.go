@@ -50,6 +50,8 @@ type endpointLog struct {
 	exists bool
 	counts api.FlowCounts
 	endSeq uint64 // next of the history at its DEL; 0 after a restart
+
+	tracedNames []string // only a trace has looked them up
 }
 
 type block struct {

@@ -11,9 +11,9 @@ import (
 // batchRecords bounds the memory for one busy endpoint.
 const batchRecords = 16 * pageRecords
 
-// OfEndpoint passes on the records of one endpoint, if it has any.
+// OfEndpoint passes on the records of one endpoint, if it has any, without those of traces.
 func (l *Log) OfEndpoint(ctx context.Context, id uint64, since time.Time, use func([]api.Flow)) error {
-	err := l.inBatches(ctx, id, func(f *api.Flow) bool { return !f.Time.Before(since) }, use)
+	err := l.inBatches(ctx, id, func(f *api.Flow) bool { return !f.Trace && !f.Time.Before(since) }, use)
 	if api.CodeOf(err) == api.NotFound {
 		return nil
 	}

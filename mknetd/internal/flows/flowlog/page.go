@@ -3,6 +3,7 @@ package flowlog
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -38,6 +39,7 @@ func (l *Log) Page(ctx context.Context, req api.FlowRequest, existing func() []e
 		at = v.at
 		l.markShared(flows, id == replicas)
 		page = api.FlowPage{Flows: flows, Next: fmt.Sprintf(cursorFormat, id, at), More: at < v.end, Ended: v.finished, Replicas: id == replicas}
+		page.Gap = l.gapSince(req.Since)
 		if len(flows) > 0 || page.More || page.Ended || !req.Wait || req.After == "" {
 			return page, nil
 		}
@@ -90,7 +92,21 @@ func (l *Log) start(req api.FlowRequest, existing func() []endpoint.Endpoint) (i
 	} else if len(logs) == 0 && !req.Wait {
 		err = api.Errorf(api.FailedPrecondition, "no endpoint is recorded. To record one, %s", howToRecord)
 	}
+	if refusal, ok := errors.AsType[*api.Error](err); ok && l.cfg.File != "" && refusal.Code != api.InvalidArgument {
+		refusal.Message += ". " + l.cfg.File + " may have records from before the last boot"
+	}
 	return id, 0, err
+}
+
+// gapSince returns nil unless the history begins after the time of a filter.
+func (l *Log) gapSince(since time.Time) *api.FlowGap {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	begins := time.UnixMicro(int64(l.history.base)).UTC()
+	if since.IsZero() || !since.Before(begins) {
+		return nil
+	}
+	return &api.FlowGap{HistoryBegins: begins, File: l.cfg.File}
 }
 
 // find prefers an existing endpoint. Among deleted ones it takes the latest.
@@ -157,7 +173,7 @@ func filterOf(req api.FlowRequest) (_ func(*api.Flow) bool, err error) {
 	}
 	named := func(name string) bool { return name != "" && policy.MatchDomain(pattern, name) }
 	return func(f *api.Flow) bool {
-		if f.Time.Before(req.Since) {
+		if f.Time.Before(req.Since) || (f.Trace && !req.Traces) {
 			return false
 		}
 		byCheck := (f.TLS && protocol == api.FlowTLS) || (f.HTTP && protocol == api.FlowHTTP)

@@ -15,6 +15,9 @@ func (l *Log) Summary(
 	if req.Filter.After != "" || req.Filter.Wait {
 		return api.FlowSummary{}, api.Errorf(api.InvalidArgument, "filter: a summary takes neither `after` nor `wait`")
 	}
+	if req.Filter.Traces {
+		return api.FlowSummary{}, api.Errorf(api.InvalidArgument, "filter.traces: a summary counts only traffic")
+	}
 	if req.MaxPorts < 0 {
 		return api.FlowSummary{}, api.Errorf(api.InvalidArgument, "maxPorts %d: must not be negative", req.MaxPorts)
 	}
@@ -39,7 +42,7 @@ func (l *Log) Summary(
 		}
 		at = v.at
 		if at >= v.end {
-			return api.FlowSummary{Rows: append([]api.FlowRow{}, table.Rows()...)}, nil
+			return api.FlowSummary{Rows: append([]api.FlowRow{}, table.Rows()...), Gap: l.gapSince(filter.Since)}, nil
 		}
 	}
 	return api.FlowSummary{}, context.Cause(ctx)

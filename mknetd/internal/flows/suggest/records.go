@@ -93,7 +93,7 @@ func (r *reader) add(flows []api.Flow) {
 		case f.Note == api.FlowNotFound:
 			r.asked[f.Name] = max(r.asked[f.Name]-1, 0)
 		case f.Peer.IsValid() && f.Peer == r.Gateway:
-		case f.Note == api.FlowAlias, f.Note == api.FlowFailed: // it needs no rule
+		case f.Note == api.FlowAlias && f.Verdict == api.FlowAllowed, f.Note == api.FlowFailed: // it needs no rule
 		case f.Protocol == api.FlowDNS && f.Verdict == api.FlowAllowed:
 			r.asked[f.Name]++
 			others = append(others, f) // search domains may belong to it

@@ -67,10 +67,11 @@ type subject struct {
 type lookup struct {
 	subject
 	verdict, rule, kind string
+	trace               bool
 }
 
 func lookupOf(f api.Flow) lookup {
-	l := lookup{subject{f.Generation, f.Name}, f.Verdict, f.Rule, f.QueryType}
+	l := lookup{subject{f.Generation, f.Name}, f.Verdict, f.Rule, f.QueryType, f.Trace}
 	if l.kind == "AAAA" || l.kind == "HTTPS" { // a program asks for all three before it connects
 		l.kind = "A"
 	}

@@ -27,7 +27,7 @@ const (
 	NoNote   Note = iota
 	NotFound      // the query has got NXDOMAIN
 	TooSoon       // the query has exceeded its sender's rate, and has no name
-	Alias         // only a CNAME of an allowed name has let the query pass
+	Alias         // only a CNAME of an allowed name has let the query pass, or has led to a denied name
 	Audited
 	Hidden // the name is listed, but another policy keeps the pod from the cluster's DNS
 )
@@ -63,7 +63,7 @@ type Record struct {
 	SharedAddress     bool   // the peer has more names
 
 	// The kernel does not set these; see api.Flow.
-	TLS, HandedOver bool
+	TLS, HandedOver, Traced bool
 }
 
 const recordBytes = 56
