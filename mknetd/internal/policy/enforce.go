@@ -47,7 +47,7 @@ func (m *Manager) enforcedEndpoint(ep endpoint.Endpoint) enforcer.Endpoint {
 		Own:        string(ep.Policy),
 		Denied:     string(ep.Denied),
 	}
-	if ep.Denied != "" || len(m.cfg.Proxy) > 0 {
+	if ep.List != "" || ep.Denied != "" || len(m.cfg.Proxy) > 0 {
 		out.Servers = m.dnsServers(ep)
 	}
 	if len(ep.Ports) > 0 && ep.Mode.IsChild() { // the list of a container has the rules for its ports

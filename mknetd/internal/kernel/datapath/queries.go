@@ -31,7 +31,9 @@ const pointNames = uint32(bpf.ProgramPointFlagPOINT_NAMES | bpf.ProgramPointFlag
 
 // WithNames returns the endpoints whose rules have domain names. dir is Config.Dir.
 func WithNames(dir string) ([]netip.Addr, error) {
-	return pinnedAddresses(dir, "policy_points", func(p bpf.ProgramPoint) bool { return p.Flags&pointNames != 0 })
+	return pinnedAddresses(dir, "policy_points", func(p bpf.ProgramPoint) bool {
+		return p.Flags&pointNames != 0 && p.Flags&uint32(bpf.ProgramPointFlagPOINT_ONLY_DENIED) == 0
+	})
 }
 
 // LacksPrivate returns true if the endpoint's groups list the name, but no rule for it has

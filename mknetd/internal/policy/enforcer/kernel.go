@@ -52,6 +52,7 @@ const (
 	pointHTTP       = uint32(bpf.ProgramPointFlagPOINT_HTTP)
 	pointProxy      = uint32(bpf.ProgramPointFlagPOINT_PROXY)
 	pointNoDNS      = uint32(bpf.ProgramPointFlagPOINT_NO_DNS)
+	pointOnlyDenied = uint32(bpf.ProgramPointFlagPOINT_ONLY_DENIED)
 	pointNames      = uint32(bpf.ProgramPointFlagPOINT_ACL_NAMES) // shifted by the tier
 	pointAnyNames   = (1<<policy.Tiers - 1) * pointNames
 )

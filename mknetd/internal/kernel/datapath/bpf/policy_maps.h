@@ -61,6 +61,7 @@ enum point_flag {
 	POINT_HTTP = 1 << 14,    /* a rule has the protocol http */
 	POINT_PROXY = 1 << 15,   /* the relay gets its connections to the company's proxy */
 	POINT_NO_DNS = 1 << 16,  /* with POINT_PROXY: a tier without names closes its DNS servers */
+	POINT_ONLY_DENIED = 1 << 17, /* with POINT_GROUP_NAMES, but no rule has a name: the resolver only refuses queries */
 	POINT_NAMES = POINT_ACL_NAMES | POINT_GROUP_NAMES,
 	POINT_CLUSTER_NAMES = POINT_ADMIN_NAMES | POINT_NETWORK_NAMES | POINT_BASELINE_NAMES,
 };

@@ -450,6 +450,7 @@ const (
 	ProgramPointFlagPOINT_HTTP           ProgramPointFlag = 16384
 	ProgramPointFlagPOINT_PROXY          ProgramPointFlag = 32768
 	ProgramPointFlagPOINT_NO_DNS         ProgramPointFlag = 65536
+	ProgramPointFlagPOINT_ONLY_DENIED    ProgramPointFlag = 131072
 	ProgramPointFlagPOINT_NAMES          ProgramPointFlag = 768
 	ProgramPointFlagPOINT_CLUSTER_NAMES  ProgramPointFlag = 7168
 )
