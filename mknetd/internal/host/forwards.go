@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel"
@@ -68,21 +69,31 @@ func (s *Shared) CheckUnpublished(ctx context.Context, ep endpoint.Endpoint, wan
 	return nil
 }
 
-// EndConnections deletes the flows that have reached an endpoint by ports that are now closed.
+// EndConnections deletes the flows that have reached an endpoint by ports that are now closed, and resets
+// their clients.
 func (s *Shared) EndConnections(ctx context.Context, ep endpoint.Endpoint, closed []published.Port) error {
 	if len(closed) == 0 {
 		return nil
 	}
 	addresses := ep.Addresses()
-	return conntrack.DeleteIf(ctx, func(e *conntrack.Entry) bool {
+	established := map[conntrack.Tuple]bool{}
+	err := conntrack.DeleteIf(ctx, func(e *conntrack.Entry) bool {
 		usesPort := func(p published.Port) bool {
 			atAddress := !p.Address().IsValid() || p.Address().IsUnspecified() || p.Address() == e.Original.To.Addr()
 			sameProtocol := (p.Protocol == "udp") == (e.Original.Protocol == unix.IPPROTO_UDP)
 			return atAddress && sameProtocol && p.HostPort == e.Original.ToPort
 		}
 		translated := e.Original.To != e.Reply.From
-		return translated && slices.Contains(addresses, e.Reply.From.Addr()) && slices.ContainsFunc(closed, usesPort)
+		ends := translated && slices.Contains(addresses, e.Reply.From.Addr()) && slices.ContainsFunc(closed, usesPort)
+		if ends && e.TCPState == nl.TCP_CONNTRACK_ESTABLISHED {
+			established[e.Original] = true
+		}
+		return ends
 	})
+	for flow := range established {
+		_ = provokeReset(flow) // else the client gets its reset when it sends again
+	}
+	return err
 }
 
 func (s *Shared) syncForwards(ctx context.Context) (err error) {
