@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io/fs"
 	"maps"
+	"net/netip"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -31,7 +32,8 @@ type Recorder struct {
 	// Trouble says why the data path is not open. Set it before the first call.
 	Trouble func() error
 
-	log atomic.Pointer[flowlog.Log]
+	log      atomic.Pointer[flowlog.Log]
+	datapath atomic.Pointer[datapath.Datapath]
 }
 
 // Open makes the log, and lets the enforcer tell it each endpoint's rules.
@@ -63,13 +65,17 @@ func (r *Recorder) Open(dp *datapath.Datapath, rulesFrom *enforcer.Enforcer) {
 		return log.Watch(&ep, rules)
 	})
 	r.log.Store(log)
+	r.datapath.Store(dp)
 }
 
 // Run reads the kernel's records until ctx ends.
 func (r *Recorder) Run(ctx context.Context) { r.log.Load().Run(ctx) }
 
 // Close undoes Open.
-func (r *Recorder) Close() { r.log.Swap(nil).Close() }
+func (r *Recorder) Close() {
+	r.datapath.Store(nil)
+	r.log.Swap(nil).Close()
+}
 
 // Settle reads the last records of an endpoint. Call it when its eBPF programs are removed.
 func (r *Recorder) Settle(id uint64) { r.log.Load().Settle(id) }
@@ -169,14 +175,17 @@ func (r *Recorder) Opened(_ context.Context, of []endpoint.Endpoint) (list api.O
 		return list, err
 	}
 	defer opened.Close()
-	generations := map[uint64]endpoint.Generation{}
-	for _, ep := range of {
-		generations[datapath.Identity(ep.Generation)] = ep.Generation
+	owners := map[uint64]*endpoint.Endpoint{}
+	for i, ep := range of {
+		owners[datapath.Identity(ep.Generation)] = &of[i]
 	}
-	found, err := opened.List(func(id uint64) bool { return !generations[id].IsZero() })
+	found, err := opened.List(func(id uint64) bool { return owners[id] != nil })
 	for _, a := range found {
+		if r.isRevoked(owners[a.Endpoint].Address, a.Name) {
+			continue
+		}
 		list.Addresses = append(list.Addresses, api.Opened{
-			Generation: generations[a.Endpoint],
+			Generation: owners[a.Endpoint].Generation,
 			Name:       quote.Domain(a.Name),
 			Address:    a.Address,
 			Private:    a.Private,
@@ -184,4 +193,14 @@ func (r *Recorder) Opened(_ context.Context, of []endpoint.Endpoint) (list api.O
 		})
 	}
 	return list, err
+}
+
+// isRevoked reports whether no rule lists a name any more. Its addresses are closed, but stay stored until they expire.
+func (r *Recorder) isRevoked(owner netip.Addr, name string) bool {
+	dp := r.datapath.Load()
+	if dp == nil {
+		return false
+	}
+	isListed, err := dp.Lists(owner, name)
+	return err == nil && !isListed
 }

@@ -131,7 +131,8 @@ func (w *way) whyDropped(s api.TraceStation) (why string) {
 	case w.closedMetadata && w.egressDenied:
 		return why + ". " + w.To.String() + " is a metadata address, which no name opens: it needs a cidr, and a pod with `hostAccess: allow`"
 	case w.closedPrivate && w.egressDenied:
-		return why + ". " + w.To.String() + " is a private address: the rule for the name opens it only with `private: true`"
+		return why + ". " + w.To.String() + " is a private address: the rule for the name opens it only with " +
+			"`private: true`, or with /private in a list"
 	}
 	return why
 }

@@ -16,8 +16,8 @@ import (
 
 const addressesHelp = `Addresses lists the addresses that an endpoint has resolved for the names in its
 rules. A rule with the name opens them to new connections until they expire; a new
-lookup renews them. A private address also needs "private: true" in the rule.
-If replicas share the NAME, you see all of them.
+lookup renews them. A private address also needs "private: true" in the rule, or
+/private in the entry. If replicas share the NAME, you see all of them.
 `
 
 func (p *Program) addressesCommand() *cobra.Command {

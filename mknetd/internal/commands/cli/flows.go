@@ -157,7 +157,8 @@ func (p *Program) showFlows(ctx context.Context, c *client.Client, req specapi.F
 			err := out.Flush()
 			if i := slices.IndexFunc(page.Flows, deniedPrivate); i >= 0 && !hinted && !form.isData() {
 				hinted = true
-				fmt.Fprintf(p.Stderr, "hint: %s has a private address, which only a rule with `private: true` opens\n", page.Flows[i].Name)
+				fmt.Fprintf(p.Stderr, "hint: %s has a private address, which only a rule with `private: true` opens, "+
+					"or an entry with /private\n", page.Flows[i].Name)
 			}
 			if req.Wait && page.Ended && !page.More {
 				fmt.Fprintf(p.Stderr, "No more flows will come: %q is deleted, or no longer recorded.\n", req.Endpoint)
@@ -233,18 +234,10 @@ func flowLine(f summary.Line, form output, withEndpoint bool) string {
 		}
 		line += fmt.Sprintf("%-16s ", cmp.Or(quote.ASCII(name), "-"))
 	}
+	line += f.Text()
 	if f.Verdict == specapi.FlowsLost {
-		why := "the endpoint had used up its share of the kernel's buffer"
-		switch f.Note {
-		case specapi.FlowsExpired:
-			why = "newer ones have replaced them"
-		case specapi.FlowsTooFast:
-			why = "these queries exceeded names.rate, and did not leave the node"
-		}
-		return line + fmt.Sprintf("lost  %d records: %s", f.Count, why)
+		return line
 	}
-	line += fmt.Sprintf("%-5s %-4s %-21s %-20s %s", f.Verdict, f.Protocol, summary.Target(f.Flow), cmp.Or(f.Name, "-"),
-		quote.ASCII(strings.TrimSpace(f.Rule+" "+f.Entry)))
 	line += summary.Remarks(f.Note, f.Searched)
 	if f.Trace {
 		line += " (trace)"

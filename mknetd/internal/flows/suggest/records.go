@@ -156,7 +156,7 @@ func (r *reader) allow(l summary.Line) bool {
 }
 
 func (r *reader) leaveOut(f api.Flow) {
-	r.leftOut[strings.Join(strings.Fields(fmt.Sprintln(f.Verdict, f.Protocol, summary.Target(f), f.Name, f.Note)), " ")] = true
+	r.leftOut[strings.Join(strings.Fields(fmt.Sprintln(f.Verdict, f.Protocol, f.Target(), f.Name, f.Note)), " ")] = true
 }
 
 // LossWarning returns the warning for Result.Lost.

@@ -5,13 +5,11 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"net/netip"
 	"slices"
 	"strings"
 	"text/tabwriter"
 
 	"mknet/internal/text/quote"
-	"mknet/spec/api"
 	"mknet/spec/policy"
 )
 
@@ -68,19 +66,4 @@ func Remarks(note string, searched []string) (text string) {
 		text += " (also with " + strings.Join(searched, " ") + ")"
 	}
 	return text
-}
-
-// Target returns a flow's peer and port, or a query's type.
-func Target(f api.Flow) string {
-	switch ingress := f.Direction == policy.Ingress.String(); {
-	case f.Protocol == api.FlowDNS:
-		return f.QueryType
-	case ingress && f.Port != 0:
-		return fmt.Sprintf(":%d<-%s", f.Port, f.Peer)
-	case ingress:
-		return "<-" + f.Peer.String()
-	case f.Port != 0:
-		return netip.AddrPortFrom(f.Peer, f.Port).String()
-	}
-	return f.Peer.String()
 }

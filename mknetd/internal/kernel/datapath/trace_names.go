@@ -18,12 +18,27 @@ type Resolved struct {
 	Private bool // only rules with private: true open it
 }
 
+// Lists reports whether the rules of the endpoint with this address list a domain name now.
+func (d *Datapath) Lists(owner netip.Addr, text string) (bool, error) {
+	m := d.learnedMaps()
+	if m == nil {
+		return false, nil
+	}
+	reply, err := listed.Ask(d.objects.InStack, new(m.Secret.Name(owner, text)), 0)
+	return reply.InGroups || reply.InCluster, err
+}
+
+// learnedMaps returns nil if no rule has had a name.
+func (d *Datapath) learnedMaps() *learned.Maps {
+	d.resolving.mu.Lock()
+	defer d.resolving.mu.Unlock()
+	return d.resolving.maps
+}
+
 // Listed returns what the rules of the endpoint with this address say about a domain name,
 // and the addresses that the endpoint has for the name now.
 func (d *Datapath) Listed(owner netip.Addr, text string) (reply listed.Reply, open []Resolved, err error) {
-	d.resolving.mu.Lock()
-	m := d.resolving.maps
-	d.resolving.mu.Unlock()
+	m := d.learnedMaps()
 	if m == nil {
 		return reply, nil, nil
 	}
@@ -51,9 +66,7 @@ func (d *Datapath) Listed(owner netip.Addr, text string) (reply listed.Reply, op
 // Aliases returns, for each pattern, the names that have led an endpoint to a matching one by a CNAME, and have not
 // expired.
 func (d *Datapath) Aliases(gen endpoint.Generation, patterns []string) (_ map[string][]string, err error) {
-	d.resolving.mu.Lock()
-	m := d.resolving.maps
-	d.resolving.mu.Unlock()
+	m := d.learnedMaps()
 	if m == nil {
 		return nil, nil
 	}
