@@ -51,6 +51,7 @@ func (t *tap) bind(link string) error {
 		return err
 	}
 	return errors.Join(
+		dropEmptySegments(t.fd),
 		// A frame keeps its unfinished checksum and its segment size.
 		unix.SetsockoptInt(t.fd, unix.SOL_PACKET, unix.PACKET_VNET_HDR, 1),
 		// A resent frame skips the link's programs, which have admitted and counted it already.
@@ -70,12 +71,12 @@ func (t *tap) await(ctx context.Context) (frame []byte, _ error) {
 	defer context.AfterFunc(ctx, func() { _ = t.file.SetReadDeadline(time.Now()) })() // fails only after close
 	err = raw.Read(func(uintptr) bool {
 		frame = t.next()
-		for frame != nil && isEmptySegment(frame[ipAt:]) && ctx.Err() == nil {
-			frame = t.next()
-		}
 		return frame != nil
 	})
-	return frame, err
+	if err != nil {
+		return nil, err
+	}
+	return frame, unix.SetsockoptInt(t.fd, unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0) // a FIN may follow a request
 }
 
 // next returns the next frame for the child, or nil if none waits.
@@ -102,21 +103,6 @@ func (t *tap) isForChild(packet []byte) bool {
 		}
 		return packet[0]>>4 == version && bytes.HasPrefix(packet[min(at, len(packet)):], ip.Address.AsSlice())
 	})
-}
-
-// isEmptySegment is true for TCP without data and without SYN. Keepalives and the end of an earlier connection would
-// otherwise wake each child soon after it is parked.
-func isEmptySegment(packet []byte) bool {
-	const leastHeaderBytes, syn = 20, 0x02
-	protocol, at := packet[9], int(packet[0]&15)*4
-	if packet[0]>>4 == 6 {
-		protocol, at = packet[6], 40
-	}
-	if protocol != unix.IPPROTO_TCP || len(packet) < at+leastHeaderBytes {
-		return false
-	}
-	segment := packet[at:]
-	return segment[13]&syn == 0 && len(segment) <= int(segment[12]>>4)*4
 }
 
 // resend sends a frame once more, and those that have come after it.
