@@ -272,6 +272,7 @@ var bodies = []any{
 	api.PolicyDocument{},
 	endpoint.Endpoint{},
 	endpoint.Binding{},
+	endpoint.Sandbox{},
 	endpoint.Runtime{},
 	endpoint.Process{},
 	endpoint.Namespace{},

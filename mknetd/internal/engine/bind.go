@@ -64,6 +64,7 @@ func (e *Engine) Bind(
 		binding.NonceUsed = false
 		ep.Binding = &binding
 		ep.Parked = false
+		ep.ParkedSandbox = endpoint.Sandbox{}
 	})
 	if err != nil {
 		return api.BindReply{}, err
@@ -144,6 +145,9 @@ func (e *Engine) Unbind(
 	unbound, err := e.store.UpdateBinding(gen, func(ep *endpoint.Endpoint) {
 		ep.Binding = nil
 		ep.Parked = !undoesFailedJoin
+		if ep.Parked {
+			ep.ParkedSandbox = req.Sandbox
+		}
 	})
 	if err != nil {
 		return err

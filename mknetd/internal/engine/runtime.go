@@ -53,6 +53,7 @@ func (e *Engine) BindRuntime(
 	e.reports.drop(gen) // the runtime counts from zero
 	ep, err = e.store.UpdateBinding(gen, func(ep *endpoint.Endpoint) {
 		ep.Parked = false
+		ep.ParkedSandbox = endpoint.Sandbox{}
 		ep.Binding = &endpoint.Binding{
 			Sandbox: sandbox,
 			BoundAt: time.Now(),

@@ -7,6 +7,8 @@ package wake
 import (
 	"context"
 	"log/slog"
+	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -20,10 +22,17 @@ import (
 // remembers a SYN for as long.
 const holdTime = 30 * time.Second
 
+// Rules knows the policies in force.
+type Rules interface {
+	// Epochs returns numbers that change with the rules of the endpoint at an address.
+	Epochs(netip.Addr) [2]uint32
+}
+
 // Watcher watches all parked children. You may use it concurrently.
 type Watcher struct {
 	store       *records.Store
 	log         *slog.Logger
+	rules       Rules
 	isDiagnosis func(packet []byte) bool
 	due         wakeup.Signal
 
@@ -43,10 +52,11 @@ type child struct {
 }
 
 // New returns a Watcher. It ignores the IP packets for which isDiagnosis returns true.
-func New(store *records.Store, log *slog.Logger, isDiagnosis func(packet []byte) bool) *Watcher {
+func New(store *records.Store, log *slog.Logger, rules Rules, isDiagnosis func(packet []byte) bool) *Watcher {
 	return &Watcher{
 		store:       store,
 		log:         log,
+		rules:       rules,
 		isDiagnosis: isDiagnosis,
 		due:         wakeup.NewSignal(),
 		children:    map[endpoint.Generation]*child{},
@@ -117,14 +127,29 @@ func (w *Watcher) hold(ctx, reading context.Context, ep endpoint.Endpoint, c *ch
 	if err != nil {
 		return err
 	}
+	stillApplies := w.admission(ep)
 	w.announce(c)
 	select {
 	case <-c.attached:
-		t.resend(first)
+		if stillApplies() {
+			t.resend(first)
+		}
 	case <-time.After(holdTime):
 	case <-ctx.Done():
 	}
 	return nil
+}
+
+// admission notes the rules and ports that have just admitted a packet. No rule judges a resent packet, so
+// stillApplies is false if they have changed since then, or if another sandbox has the endpoint.
+func (w *Watcher) admission(parked endpoint.Endpoint) (stillApplies func() bool) {
+	epochs := w.rules.Epochs(parked.Address)
+	then, _ := w.store.Get(parked.Generation) // a deleted endpoint gets no ATTACH
+	return func() bool {
+		now, err := w.store.Get(parked.Generation)
+		return err == nil && now.Binding != nil && now.Binding.Sandbox == parked.ParkedSandbox &&
+			slices.Equal(now.Ports, then.Ports) && w.rules.Epochs(now.Address) == epochs
+	}
 }
 
 func (w *Watcher) announce(c *child) {

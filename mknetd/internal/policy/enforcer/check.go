@@ -61,6 +61,13 @@ func (e *Enforcer) Rule(a netip.Addr, d policy.Direction, tier policy.Tier, plac
 	return rule, false
 }
 
+// Epochs returns a number for each direction, which changes with the endpoint's rules.
+func (e *Enforcer) Epochs(a netip.Addr) [2]uint32 {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.points[a].Epoch
+}
+
 // CheckEndpoint compares an endpoint's point, tables and identity in the maps with
 // those that were written. It returns one line for each difference. For changes that
 // could not be written, see Status.
