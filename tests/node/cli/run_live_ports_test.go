@@ -60,7 +60,7 @@ func (r runner) testHostPortLater(t *testing.T) {
 	a.policy("allow agent "+netlab.HostAddr+":4123", 2, "allow localhost:PORT")
 	pod := r.AddPod(t, "pod", netlab.New(t)).Address.String()
 	a.policy("allow "+pod+" localhost:4123", 2, "only for a job")
-	a.policy("allow "+pod+" -p 80", 2, "only for a job")
+	a.policy("allow "+pod+" -p 80", 2, "takes no ports here")
 }
 
 func (r runner) testRefusedPorts(t *testing.T) {
