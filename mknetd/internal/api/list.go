@@ -147,6 +147,9 @@ func (e *listEdit) apply(node Lists, ep endpoint.Endpoint) (lists.List, error) {
 	}
 	if nodepolicy.HasRuntimePart(ep) {
 		e.next = e.next.Remembering(e.Change, l)
+		if ep.RuntimePolicySum == 0 && (e.Action == api.ListSet || !l.Operator.Replaces) {
+			e.next = e.next.Dropping()
+		}
 	}
 	if l.Operator.Sum() == ep.RuntimePolicySum && !e.next.Operator.Equal(l.Operator) {
 		e.next.Operator = e.next.Operator.Revoking(l.Operator.Part) // the record will not have the runtime's policy again

@@ -232,6 +232,34 @@ func TestRuntimePart(t *testing.T) {
 			t.Errorf("a pod's ports: %v", err)
 		}
 	})
+	n.Run(t, "an empty part is closed beside egressDefault allow", func(t *testing.T) {
+		keys := node.Keys{
+			"policy":        node.Keys{"egressDefault": "allow", "deny": []string{b}},
+			"runtimeConfig": node.Keys{"list": node.Keys{}},
+		}
+		w := tenant{n.BootWorkload(t, "veth", "web", keys), n}
+		netlab.MustNotConnect(t, w.Namespace, a)
+		w.mustPut(t, api.RuntimePart{Mode: api.ListNone})
+		netlab.MustConnect(t, w.Namespace, a)
+		w.mustPut(t, api.RuntimePart{})
+		netlab.MustNotConnect(t, w.Namespace, a)
+	})
+	n.Run(t, "an operator's mode holds if the network's policy has it already", func(t *testing.T) {
+		w := tenant{n.BootWorkload(t, "veth", "web", node.Keys{"policy": node.Keys{"egressDefault": "reject"}}), n}
+		policyCommand(t, n, "enforce web", "web unchanged")
+		w.mustPut(t, api.RuntimePart{Mode: api.ListAudit})
+		netlab.MustNotConnect(t, w.Namespace, a)
+	})
+	n.Run(t, "what set has dropped stays closed after a PUT and a restart", func(t *testing.T) {
+		keys := node.Keys{"list": api.RuntimePart{Entries: []string{a, b}}}
+		w := tenant{n.BootWorkload(t, "veth", "web", keys), n}
+		n.Confine(t, "web", a)
+		w.mustPut(t, api.RuntimePart{})
+		netlab.Must(t, n.Del(t, w.Endpoint))
+		w = tenant{n.BootWorkload(t, "veth", "web", keys), n}
+		netlab.MustConnect(t, w.Namespace, a)
+		netlab.MustNotConnect(t, w.Namespace, b)
+	})
 	n.Run(t, "only an operator's edits are inherited, and they are named", func(t *testing.T) {
 		part := api.RuntimePart{Entries: []string{a, b}}
 		w := bootTenant(t, n, part)

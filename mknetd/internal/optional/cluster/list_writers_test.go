@@ -68,6 +68,9 @@ func (w *twoWriters) edit(words []string) {
 		w.operator = w.sum()
 		w.operator.audits = false
 		w.replaced = true
+		if len(w.operator.allowed) > 0 {
+			maps.Copy(w.revoked, w.runtime.allowed)
+		}
 	case "remove":
 		runtime := w.runtime
 		*w = *newTwoWriters()

@@ -23,10 +23,19 @@ func (l List) Remembering(c Change, before List) List {
 	switch {
 	case c.Action == api.ListAllow:
 		l.Operator.Entries = l.Operator.Entries.Plus(Part{Entries: c.Entries}.denials())
-	case c.Action == api.ListEnforce && l.Mode == api.ListEnforce:
+	case c.Action == api.ListEnforce && (l.Mode == api.ListEnforce || !l.Operator.Replaces):
 		l.Operator.Mode = api.ListEnforce
 	case c.Action == api.ListSet:
 		l.Operator = l.Operator.plusRevoked(before.Operator.revoked())
+	}
+	return l
+}
+
+// Dropping stores the runtime's entries that the operator's part replaces as revocations, because a later PUT may
+// remove these entries before Kept sees them.
+func (l List) Dropping() List {
+	if !l.Operator.CutsOff() {
+		l.Operator = l.Operator.Revoking(Part{Entries: l.Entries})
 	}
 	return l
 }

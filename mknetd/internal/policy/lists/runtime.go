@@ -10,6 +10,7 @@ import (
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
+	"mknet/spec/policy"
 )
 
 // Stating returns the list with other entries and another mode of the runtime. The ADD's basePolicy stays.
@@ -20,7 +21,8 @@ func (l List) Stating(part api.RuntimePart) (List, error) {
 	}
 	l.Entries = entries.Plus(l.BaseDenials)
 	l.Mode = part.Mode
-	if l.Mode == "" && l.Policy.Spec().EgressDefault == "" {
+	// Beside egressDefault allow, a list without its last entry would open all sites.
+	if l.Mode == "" && cmp.Or(l.Policy.Spec().EgressDefault, policy.Allow) == policy.Allow {
 		l.Mode = api.ListEnforce
 	}
 	if err := l.readNone(); err != nil {
