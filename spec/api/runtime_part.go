@@ -2,6 +2,7 @@ package api
 
 import (
 	"encoding/json"
+	"fmt"
 
 	"mknet/spec/endpoint"
 )
@@ -14,8 +15,9 @@ const ListNone = "none"
 //
 // Each statement replaces the last one, so the zero value allows no site, publishes no port, and has no limit.
 type RuntimePart struct {
-	// Mode is ListEnforce, ListAudit, ListLearn or ListNone. If it is empty, the egressDefault of the ADD's BasePolicy
-	// decides. Without one, the list is enforced.
+	// Mode is ListEnforce, ListAudit, ListLearn or ListNone. If it is empty, the list is enforced, or audited if the
+	// ADD's BasePolicy has egressDefault audit. Only in an ADD, egressDefault allow counts too: it opens all sites to a
+	// list without allowed entries.
 	Mode    string   `json:"mode,omitempty"`
 	Entries []string `json:"entries,omitempty"` // one entry in each string; a denial begins with '!'
 	// Published has ports of a child or a micro-VM, as [ADDRESS:][HOSTPORT:]PORT[/udp]. The default address is
@@ -39,7 +41,7 @@ func RefuseNullRates(limit []byte) error {
 	}
 	for key, value := range fields {
 		if value == nil {
-			return Errorf(InvalidArgument, "%s is null: give it a number, or 0 for none", key)
+			return fmt.Errorf("%s is null: give it a number, or 0 for none", key)
 		}
 	}
 	return nil

@@ -9,7 +9,7 @@ import (
 
 func setBandwidth(ctx context.Context, p *Parts, c *call, limit endpoint.Bandwidth) (any, error) {
 	if err := api.RefuseNullRates(c.body); err != nil {
-		return nil, err
+		return nil, api.Errorf(api.InvalidArgument, "%v", err)
 	}
 	return nil, p.Endpoints.SetBandwidth(ctx, c.id, limit, c.peer)
 }

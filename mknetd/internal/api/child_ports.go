@@ -50,7 +50,7 @@ func changeChildPorts(
 	}
 	if req.Action == api.ListRevoke {
 		if absent := published.Without(ports, published.Parse(ep.Ports)); len(absent) > 0 {
-			return nil, api.Errorf(api.FailedPrecondition, "published: %s is not open (see mknetd endpoints)", absent[0])
+			return nil, api.Errorf(api.FailedPrecondition, "published: %s is not open", absent[0])
 		}
 		if err := also(); err != nil {
 			return nil, err

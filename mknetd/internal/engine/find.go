@@ -61,8 +61,7 @@ func (e *Engine) findOr(noNamespace api.Code, sel api.Selector, nsFile *os.File)
 	found := e.store.ByNamespace(*want)
 	switch len(found) {
 	case 0:
-		return endpoint.Endpoint{}, api.Errorf(api.NotFound, "namespace %s: has no endpoint (see `mknetd endpoints`)",
-			want.Path)
+		return endpoint.Endpoint{}, api.Errorf(api.NotFound, "namespace %s: has no endpoint", want.Path)
 	case 1:
 		return found[0], nil
 	}

@@ -29,8 +29,8 @@ func (m *Manager) CheckChange(ep endpoint.Endpoint, c lists.Change) error {
 	case len(c.Entries.Denials) > 0 && c.OnlyCloses() && ep.Policy == "" && m.enforcer.HasList(m.enforcedEndpoint(ep)):
 		return api.Errorf(api.FailedPrecondition, "the pod has a list, so put the denial into its annotation mknet.internal/deny")
 	case len(c.Entries.HostPorts) > 0 && !hasRelay(ep):
-		return api.Errorf(api.InvalidArgument, "localhost:PORT works only for a job of mknetd run or child run "+
-			"or for Docker and podman, and %s is none", ep.Attachment)
+		return api.Errorf(api.InvalidArgument, "entries: localhost:PORT works only for a job "+
+			"or a container of Docker or podman, and %s is none", ep.Attachment)
 	}
 	if err := RefuseHost(c.Entries.Rules); err != nil && hasRelay(ep) {
 		return Refusal(err)

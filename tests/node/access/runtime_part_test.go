@@ -260,6 +260,25 @@ func TestRuntimePart(t *testing.T) {
 		netlab.MustConnect(t, w.Namespace, a)
 		netlab.MustNotConnect(t, w.Namespace, b)
 	})
+	n.Run(t, "errors name fields and no commands", func(t *testing.T) {
+		w := bootTenant(t, n, api.RuntimePart{})
+		for body, want := range map[string]string{
+			`{"mode":"off"}`:                    "or none",
+			`{"entries":["@npm"]}`:              "the mode learn",
+			`{"entries":["localhost:80"]}`:      "entries: localhost:PORT",
+			`{"bandwidth":{"egressRate":null}}`: "body: egressRate is null",
+		} {
+			out, _ := w.putReply("s/.*/" + body + "/")
+			if !strings.Contains(out, want) || strings.Contains(out, "mknetd ") {
+				t.Errorf("%s: got %s, want %q", body, out, want)
+			}
+		}
+		w.Stop()
+		netlab.Must(t, n.Del(t, w.Endpoint))
+		if _, err := w.put(t, api.RuntimePart{}); err == nil || strings.Contains(err.Error(), "mknetd endpoints") {
+			t.Errorf("a deleted endpoint: %v", err)
+		}
+	})
 	n.Run(t, "only an operator's edits are inherited, and they are named", func(t *testing.T) {
 		part := api.RuntimePart{Entries: []string{a, b}}
 		w := bootTenant(t, n, part)

@@ -32,7 +32,8 @@ func fromURL(word string) (entry, warning string, _ error) {
 	word = gitRemote().ReplaceAllString(word, "ssh://$1/$2")
 	if !strings.Contains(word, "://") {
 		if strings.HasPrefix(word, "@") {
-			return "", "", errors.New("mknet has no named sets of sites: list the names, or let mknetd run --learn find them")
+			return "", "", errors.New("mknet has no named sets of sites: " +
+				"list the names, or let the mode learn find them")
 		}
 		if strings.Contains(word, "@") {
 			return "", "", errors.New("a user's name needs a URL, such as ssh://git@example.org")

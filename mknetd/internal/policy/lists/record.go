@@ -149,7 +149,7 @@ func readRequested(text endpoint.List) (List, error) {
 func (l List) check() error {
 	for _, p := range append(l.parts(), l.Part) {
 		if p.Mode != "" && p.Mode != api.ListEnforce && !AllowsAll(p.Mode) {
-			return fmt.Errorf("list: the mode is %.40q: want enforce, audit or learn", p.Mode)
+			return fmt.Errorf("list: the mode is %.40q: want enforce, audit or learn, or none for no list", p.Mode)
 		}
 		_, err := localports.Parse(p.ports())
 		if err := errors.Join(err, allowlist.CheckHostPorts(p.Entries.HostPorts)); err != nil {
@@ -202,7 +202,8 @@ func decodeStrictly(text endpoint.List, into *requested) error {
 	err := decoder.Decode(into)
 	if key, isUnknown := strings.CutPrefix(fmt.Sprint(err), "json: unknown field "); isUnknown {
 		// A client takes the decoder's words for a sign of an older mknetd.
-		return fmt.Errorf(`has no key %s: want "entries" and "mode", and write a denial as "!NAME"`, key)
+		return fmt.Errorf(`has no key %s: want "entries", "mode", "published" or "bandwidth", `+
+			`and write a denial as "!NAME"`, key)
 	}
 	return err
 }
