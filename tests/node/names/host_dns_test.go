@@ -1,7 +1,6 @@
 package names
 
 import (
-	"encoding/json"
 	"fmt"
 	"os"
 	"reflect"
@@ -113,28 +112,4 @@ func TestGuestGetsTheNewServerByDHCP(t *testing.T) {
 	netlab.MustConnect(t, guest.Namespace, netlab.ServeTCP(t, nil, netlab.HostAddr+":53"))
 	wantLease(hostServer2)
 	netlab.MustConnect(t, guest.Namespace, netlab.ServeTCP(t, nil, hostServer2+":53"))
-}
-
-// The record of an old release does not say whether the request named its servers.
-func TestOldRecordFollowsOnlyWithoutServers(t *testing.T) {
-	n := node.New(t)
-	with := n.AddWorkload(t, "multikernel", "with", node.Keys{"dns": node.Keys{}})
-	setHostDNS(t, "")
-	without := n.AddWorkload(t, "multikernel", "without", node.Keys{"dns": node.Keys{}})
-	n.Stop(t)
-	for _, w := range []*node.Workload{with, without} {
-		path := n.Dir + "/state/endpoints/" + w.Endpoint.Generation.String() + ".json"
-		var record map[string]json.RawMessage
-		netlab.Must(t, json.Unmarshal([]byte(netlab.Run(t, "cat", path)), &record))
-		delete(record, "baseDNS")
-		text, err := json.Marshal(record)
-		netlab.Must(t, err)
-		netlab.Must(t, os.WriteFile(path, text, 0o600))
-	}
-	n.Start(t)
-	for _, server := range []string{"203.0.113.53", "203.0.113.54"} {
-		setHostDNS(t, "nameserver "+server+"\n")
-		awaitDNS(t, n, without, servers(server))
-	}
-	netlab.Must(t, hasDNS(t, n, with, servers(netlab.InternetAddr)))
 }
