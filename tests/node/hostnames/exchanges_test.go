@@ -29,6 +29,7 @@ const slowBytes = 400_000
 // exchange is the script of one request and its response.
 type exchange struct {
 	id         int
+	toProxy    bool
 	method     string
 	head, body string // as on the wire
 	waits      bool   // the client sends its body only after 100 Continue
@@ -81,7 +82,7 @@ func (d dice) conversation(firstID int) (all []*exchange) {
 }
 
 func (d dice) exchange(id int, end ending) *exchange {
-	x := &exchange{id: id, ending: end}
+	x := &exchange{id: id, toProxy: d.toProxy, ending: end}
 	x.method = pick(d, "GET", "GET", "HEAD", "POST", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "PROPFIND", "M-SEARCH")
 	host := pick(d, "Host: ", "host: ", "HOST:\t") + pick(d, "ok.test", "OK.test.:80")
 	fields := []string{fmt.Sprint("X-Id: ", id), host}

@@ -38,6 +38,21 @@ var differences = []struct {
 		want.ServerHead = replace(want.ServerHead, `(?im)^upgrade: (h2c|TLS/1.2)\r\n`, "")
 		want.ServerHead = strings.Replace(want.ServerHead, "h2c, websocket", "websocket", 1)
 	}},
+	{"a body of `GET` or `HEAD` to the company's proxy", func(x *exchange, want *seen, _ seen) {
+		hasLength := x.body != "" && lengthField.MatchString(x.head)
+		isCut := x.ending == clientCutsBody
+		mayHideRequest := strings.Contains(x.body, "HTTP/") || isCut || strings.Contains(strings.ToLower(x.head), "expect:")
+		if !x.toProxy || x.method != "GET" && x.method != "HEAD" || !hasLength || !mayHideRequest {
+			return
+		}
+		head := replace(want.ServerHead, `(?im)^content-length:.*\n`, "")
+		want.ServerHead = strings.TrimSuffix(head, "\r\n") + "Transfer-Encoding: chunked\r\n\r\n"
+		if isCut {
+			want.ServerBody = strings.Replace(want.ServerBody, "<nil>", "unexpected EOF", 1)
+		} else {
+			want.ServerBody = strings.Replace(want.ServerBody, "<nil>;", "<nil>;\r\n", 1)
+		}
+	}},
 	{"a body with another method than `POST`, `PUT` or `PATCH`", func(x *exchange, want *seen, got seen) {
 		if x.body != "" && !slices.Contains([]string{"POST", "PUT", "PATCH"}, x.method) {
 			want.ServerHead = withClose(want.ServerHead)

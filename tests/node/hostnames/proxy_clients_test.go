@@ -39,7 +39,8 @@ func TestNTLMWithAnyBody(t *testing.T) {
 		c := b.toProxy(t, netlab.IPv4)
 		c.send(t, request(negotiate)).gets(t, http.StatusProxyAuthRequired)
 		page := c.send(t, request(authenticate)).gets(t, http.StatusOK)
-		netlab.Contains(t, page, "site ok.test ", fmt.Sprintf("got %x", sha256.Sum256([]byte("body")))) // squid picks the family
+		// The page also has squid's address, which may be of either family.
+		netlab.Contains(t, page, "site ok.test ", fmt.Sprintf("got %x", sha256.Sum256([]byte("body"))))
 	}
 	c := b.toProxy(t, netlab.IPv4)
 	c.send(t, get("ok.test", "http://ok.test/", negotiate, "Content-Length: 1")+"x").gets(t, http.StatusProxyAuthRequired)

@@ -19,9 +19,10 @@ func followWakeups(t *testing.T, n *node.Node) <-chan api.Wakeup {
 	netlab.Must(t, err)
 	events := make(chan api.Wakeup, 1000)
 	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan error)
+	ended := make(chan struct{})
 	go func() {
-		ended <- c.Wakeups(ctx, endpoint.Attachment{}, func(event api.Wakeup) error {
+		defer close(ended)
+		_ = c.Wakeups(ctx, endpoint.Attachment{}, func(event api.Wakeup) error { // a test may stop mknetd
 			events <- event
 			return nil
 		})

@@ -92,12 +92,12 @@ func (e *expected) hasQuery(r *flowring.Record) bool {
 
 // withoutTracedNames returns the other names of a workload's flow. If a trace has given the address its newest name,
 // the record gets the name that the workload has looked up.
-func (log *endpointLog) withoutTracedNames(r *flowring.Record, others []string) []string {
+func (l *endpointLog) withoutTracedNames(r *flowring.Record, others []string) []string {
 	if r.Traced {
 		return others
 	}
-	others = slices.DeleteFunc(others, func(name string) bool { return slices.Contains(log.tracedNames, name) })
-	if len(others) == 0 || r.Hello != 0 || !slices.Contains(log.tracedNames, string(r.Name)) {
+	others = slices.DeleteFunc(others, func(name string) bool { return slices.Contains(l.tracedNames, name) })
+	if len(others) == 0 || r.Hello != 0 || !slices.Contains(l.tracedNames, string(r.Name)) {
 		return others
 	}
 	r.Name = []byte(others[0])
