@@ -111,6 +111,7 @@ func TestOneWorkloadCausesOnlyWarnings(t *testing.T) {
 	worst := phase{lasts: lasting, growth: scrape{repairs: 1, lostFlows: 1, failedLookups: 1, unanswered: 1}}
 	worst.scrape = worst.growth.with(scrape{
 		offline + `{cause="link"}`:              1,
+		offline + `{cause="shim"}`:              1,
 		`mknet_degraded_endpoints{mode="veth"}`: 1,
 		"mknet_connections_largest_share_ratio": 1,
 		"mknet_policy_flow_largest_share_ratio": 1,
@@ -119,7 +120,7 @@ func TestOneWorkloadCausesOnlyWarnings(t *testing.T) {
 	wantSelected(t, `severity="warning"`, "hosts", []phase{worst}, "MknetChildOffline", "MknetDegraded", "MknetRepairs",
 		"MknetEndpointAtItsLimit", "MknetPolicyFlowsFull", "MknetLookupsUnanswered", "MknetLookupsFail")
 
-	host := scrape{offline + `{cause="shim"}`: 1, `mknet_degraded_endpoints{mode="multikernel"}`: 1}
+	host := scrape{offline + `{cause="shim"}`: 2, `mknet_degraded_endpoints{mode="multikernel"}`: 1}
 	wantSelected(t, `severity="critical"`, "hosts", []phase{{scrape: host, lasts: lasting}},
 		"MknetChildOffline", "MknetDegraded")
 }
