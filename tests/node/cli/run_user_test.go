@@ -40,7 +40,7 @@ func TestRunAsYourself(t *testing.T) {
 		{"a list without quotes", "mknetd run --allow a.example.com b.example.com -- true", 127, "into quotes"},
 		{"an array in a fence", "mknetd run -f <(printf '```json\n[\"a.example.com\"]\n```') curl -sS https://a.example.com", 0, "this is a."},
 		{"a slip in a policy", `mknetd run -f <(printf 'ingress:\n- protocol: tcp\n- 0.0.0.0/0') true`, 125, "ingress[1]"},
-		{"a list without names", "mknetd run --allow 192.0.2.1 curl -s https://a.example.com", 6, "Allow the name"},
+		{"a list without names", "mknetd run --allow 192.0.2.1 curl -s https://a.example.com", 6, "--allow a.example.com"},
 		{"a known port", `echo "<$(mknetd run --deny localhost:5432 curl -s localhost:5432 2>&1)>"`, 0, "<>"},
 		{"audit and /etc/hosts", "mknetd run --audit curl -sk https://own.test", 0, "--allow own.test"},
 		{"audit without a name", "mknetd run --audit --allow own.test curl -sk https://{own.test," + netlab.InternetAddr + "}", 0, "own.test:443/tcp"},
