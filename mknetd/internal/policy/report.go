@@ -36,7 +36,8 @@ func (m *Manager) Report(h *api.Health) {
 		add(false, api.HealthCause{Code: "no-fast-path", Message: "fastPath is on, but an uplink has no fast path"})
 	}
 	if dp := m.Datapath(); dp != nil {
-		if err := dp.ProxyTrouble(); err != nil {
+		// A host without endpoints may wait for `ready` before it starts mknetd names.
+		if err := dp.ProxyTrouble(); err != nil && (!m.ResolverIsGone() || len(m.store.List()) > 0) {
 			text := "the proxy is closed to confined workloads: " + err.Error()
 			add(true, api.HealthCause{Code: api.CauseProxyClosed, Message: text})
 		}

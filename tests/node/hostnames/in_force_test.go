@@ -40,6 +40,7 @@ func (c client) ends(t *testing.T) {
 func TestProxyIsClosedUntilItsChecksAreInForce(t *testing.T) {
 	c := newCompany(t, "proxy.corp.test")
 	c.serveProxy(t, c.Internet)
+	c.awaitReady(t) // no endpoint misses the DNS proxy yet
 	w := c.workload(t, "box", wideList)
 	isClosed := func(proxy string) {
 		t.Helper()
