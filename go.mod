@@ -11,10 +11,10 @@ require (
 	github.com/elastic/go-seccomp-bpf v1.6.0
 	github.com/flynn/noise v1.1.0
 	github.com/go-logr/logr v1.4.4
-	github.com/google/nftables v0.3.0
+	github.com/google/nftables v0.4.0
 	github.com/insomniacslk/dhcp v0.0.0-20260901064844-234b97448fae
 	github.com/klauspost/compress v1.21.1
-	github.com/landlock-lsm/go-landlock v0.11.2
+	github.com/landlock-lsm/go-landlock v0.11.3
 	github.com/libp2p/go-yamux/v5 v5.1.0
 	github.com/mdlayher/ndp v1.2.0
 	github.com/mdlayher/netlink v1.11.2

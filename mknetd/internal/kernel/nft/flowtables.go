@@ -30,7 +30,7 @@ func Flowtables() (all []Flowtable, err error) {
 		number uint8
 		name   string
 	}{{unix.NFPROTO_INET, "inet"}, {unix.NFPROTO_IPV4, "ip"}, {unix.NFPROTO_IPV6, "ip6"}} {
-		req := nlio.NetfilterRequestIn(family.number, unix.NFNL_SUBSYS_NFTABLES, nftables.NFT_MSG_GETFLOWTABLE, unix.NLM_F_DUMP)
+		req := nlio.NetfilterRequestIn(family.number, unix.NFNL_SUBSYS_NFTABLES, unix.NFT_MSG_GETFLOWTABLE, unix.NLM_F_DUMP)
 		if err := nlio.Netfilter.Each(req, func(a nlio.Attrs) { all = append(all, readFlowtable(family.name, a)) }); err != nil {
 			return nil, err
 		}
