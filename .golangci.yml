@@ -68,7 +68,7 @@ linters:
             - {pkg: mknet/shim, desc: spec imports no program}
             - {pkg: github.com/vishvananda, desc: spec opens no device}
         below-spec: # spec imports these packages, and passes their imports on
-          files: ["${base-path}/internal/{crash,wakeup,link/inetsum,linux/fdpass,text/quote,text/textfile}/**", "!$test"]
+          files: ["${base-path}/internal/{crash,wakeup,link/inetsum,linux/fdpass,text/lazyre,text/quote,text/textfile}/**", "!$test"]
           deny: [{pkg: github.com/vishvananda, desc: spec opens no device}]
         internal:
           files: ["${base-path}/internal/**", "!$test"]
@@ -166,7 +166,6 @@ linters:
           files: ["**/mknetd/internal/optional/cluster/compiler/**", "!$test"]
           list-mode: lax
           allow:
-            - mknet/mknetd/internal/policy/allowlist
             - mknet/mknetd/internal/policy/kubepod
             - mknet/mknetd/internal/policy/lists
           deny:

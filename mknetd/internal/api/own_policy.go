@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	nodepolicy "mknet/mknetd/internal/policy"
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"

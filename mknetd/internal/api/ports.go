@@ -3,10 +3,10 @@ package api
 import (
 	"context"
 
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/localports"
 	"mknet/mknetd/internal/records/published"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 )
 

@@ -6,9 +6,9 @@ import (
 	"log/slog"
 
 	"mknet/mknetd/internal/policy"
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/records"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"mknet/mknetd/internal/policy"
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/spec/allowlist"
 	"mknet/spec/endpoint"
 	spec "mknet/spec/policy"
 )

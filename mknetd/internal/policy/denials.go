@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"mknet/internal/linux/hostdns"
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/spec/allowlist"
 	"mknet/spec/endpoint"
 )
 

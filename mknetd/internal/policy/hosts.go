@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 )
 
 // clockTick covers the step of file times, which is one tick of the kernel (10 ms at most).

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 )
 

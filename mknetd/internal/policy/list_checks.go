@@ -6,10 +6,10 @@ import (
 	"slices"
 
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/policydir"
 	"mknet/mknetd/internal/traits"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	spec "mknet/spec/policy"

@@ -15,9 +15,9 @@ import (
 
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/datapath/listed"
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/kubepod"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"

@@ -76,10 +76,10 @@ var others = []fault{
 	},
 	{
 		name:   "a bullet in a list opens every site",
-		file:   daemon + "policy/allowlist/punctuation.go",
+		file:   "spec/allowlist/punctuation.go",
 		sound:  "if hasBullets || (len(stars)",
 		faulty: "if (hasBullets && false) || (len(stars)",
-		pkg:    daemon + "policy/allowlist",
+		pkg:    "spec/allowlist",
 		test:   "Test",
 	},
 	{

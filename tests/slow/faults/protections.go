@@ -143,10 +143,10 @@ var protections = []protection{
 		},
 		{
 			name:   "each listed name may have private addresses",
-			file:   daemon + "policy/allowlist/list.go",
+			file:   "spec/allowlist/list.go",
 			sound:  "(o.Private || e.peer.Private)",
 			faulty: "true",
-			pkg:    daemon + "policy/allowlist",
+			pkg:    "spec/allowlist",
 			test:   "Test",
 		},
 		{

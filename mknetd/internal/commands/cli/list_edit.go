@@ -12,9 +12,9 @@ import (
 
 	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/commands/subcmd"
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/traits"
+	"mknet/spec/allowlist"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"

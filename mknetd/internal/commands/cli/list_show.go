@@ -11,9 +11,9 @@ import (
 
 	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/commands/subcmd"
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/localports"
+	"mknet/spec/allowlist"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"

@@ -16,8 +16,8 @@ import (
 	"mknet/mknetd/internal/commands/run/caller"
 	"mknet/mknetd/internal/commands/run/listfile"
 	"mknet/mknetd/internal/optional/containers/networkfile"
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/spec/allowlist"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 )

@@ -10,7 +10,7 @@ import (
 
 	"mknet/internal/text/lazyre"
 	"mknet/internal/text/quote"
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 	specapi "mknet/spec/api"
 	"mknet/spec/policy"
 )

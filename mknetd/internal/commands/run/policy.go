@@ -13,8 +13,8 @@ import (
 	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/commands/run/listfile"
 	"mknet/mknetd/internal/commands/subcmd"
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )

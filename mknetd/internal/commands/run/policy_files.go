@@ -9,8 +9,8 @@ import (
 	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/commands/run/listfile"
 	"mknet/mknetd/internal/commands/subcmd"
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/spec/allowlist"
 )
 
 // addFiles reads the files of -f and --learn-into.

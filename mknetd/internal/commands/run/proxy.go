@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/flows/advice"
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )

@@ -5,7 +5,7 @@ package advice
 import (
 	"net/netip"
 
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )

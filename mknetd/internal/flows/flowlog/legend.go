@@ -8,8 +8,8 @@ import (
 
 	"mknet/mknetd/internal/flows/summary"
 	"mknet/mknetd/internal/kernel/datapath/flowring"
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/kubepod"
+	"mknet/spec/allowlist"
 	"mknet/spec/policy"
 )
 

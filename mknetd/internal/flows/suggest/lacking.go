@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"mknet/mknetd/internal/flows/advice"
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"mknet/mknetd/internal/flows/advice"
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"mknet/internal/linux/ipnet"
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )

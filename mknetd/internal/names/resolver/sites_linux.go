@@ -17,7 +17,7 @@ import (
 	"mknet/mknetd/internal/kernel/datapath/listed"
 	"mknet/mknetd/internal/names/forwarder"
 	"mknet/mknetd/internal/names/targets"
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 )
 
 const (

@@ -18,7 +18,7 @@ import (
 	"mknet/mknetd/internal/kernel/datapath/listed"
 	"mknet/mknetd/internal/names/forwarder"
 	"mknet/mknetd/internal/names/targets"
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 )
 
 // WorkerName is the argv[0] with which cli.Main calls Work.

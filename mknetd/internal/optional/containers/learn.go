@@ -16,8 +16,8 @@ import (
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/optional/containers/wanted"
 	nodepolicy "mknet/mknetd/internal/policy"
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )

@@ -12,7 +12,7 @@ import (
 	"mknet/mknetd/internal/optional/containers/members"
 	"mknet/mknetd/internal/optional/containers/podman"
 	"mknet/mknetd/internal/optional/containers/wanted"
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )

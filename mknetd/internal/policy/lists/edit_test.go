@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"mknet/internal/text/lazyre"
 	"mknet/internal/text/textfile"
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 	"mknet/spec/policy"
 )
 

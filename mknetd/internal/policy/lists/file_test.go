@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 )
 
 func rightsOfInput(in Input) string {

@@ -20,7 +20,7 @@ package lists
 import (
 	"time"
 
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 )
 
 // List is the source of a workload's own policy. Its JSON is a stored format, and a part of the API.

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"mknet/internal/text/textfile"
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )

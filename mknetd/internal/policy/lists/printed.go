@@ -9,7 +9,7 @@ import (
 
 	"mknet/internal/text/lazyre"
 	"mknet/internal/text/textfile"
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )

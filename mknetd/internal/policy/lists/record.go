@@ -8,9 +8,9 @@ import (
 	"net/netip"
 	"strings"
 
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/localports"
 	"mknet/mknetd/internal/traits"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"

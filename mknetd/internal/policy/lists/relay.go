@@ -5,8 +5,8 @@ import (
 	"reflect"
 	"slices"
 
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/localports"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )

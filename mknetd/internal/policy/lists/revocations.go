@@ -3,7 +3,7 @@ package lists
 import (
 	"slices"
 
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )

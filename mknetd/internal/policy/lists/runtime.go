@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"slices"
 
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"mknet/internal/text/quote"
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )

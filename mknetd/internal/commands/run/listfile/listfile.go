@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/text/textfile"
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 )
 
 // OpenFlag is the flag of os.OpenFile for a File.

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"mknet/mknetd/internal/flows/advice"
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 )
 

@@ -13,9 +13,9 @@ import (
 
 	"mknet/internal/text/lazyre"
 	"mknet/internal/wakeup"
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/kubepod"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/spec/allowlist"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )

@@ -11,8 +11,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/kubepod"
+	"mknet/spec/allowlist"
 	"mknet/spec/policy"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 	"mknet/spec/policy"
 	"mknet/tests/lab/kube"
 	"mknet/tests/lab/netlab"

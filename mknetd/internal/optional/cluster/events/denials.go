@@ -14,7 +14,7 @@ import (
 
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/flows/summary"
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"

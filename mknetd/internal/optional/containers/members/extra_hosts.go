@@ -12,7 +12,7 @@ import (
 	"mknet/internal/linux/netns"
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/optional/containers/wanted"
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 	"mknet/spec/policy"
 )
 

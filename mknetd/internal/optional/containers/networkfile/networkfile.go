@@ -16,8 +16,8 @@ import (
 	"mknet/internal/text/quote"
 	"mknet/internal/text/textfile"
 	"mknet/mknetd/internal/optional/containers/wanted"
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/spec/allowlist"
 )
 
 // Read returns the entries of a file. It reads only what all users may read, because no engine tells which user

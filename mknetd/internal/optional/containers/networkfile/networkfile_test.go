@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 )
 
 func TestNeedlessTCPMakesNoDifference(t *testing.T) {

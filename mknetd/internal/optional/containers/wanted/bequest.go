@@ -3,8 +3,8 @@ package wanted
 import (
 	"slices"
 
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 )
 

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strconv"
 
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
 )
 

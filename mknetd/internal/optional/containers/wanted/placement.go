@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 	"mknet/spec/policy"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 )
 
 // Place must be as good as the best of all subsets of the networks.

@@ -3,7 +3,7 @@
 package wanted
 
 import (
-	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/allowlist"
 	"mknet/spec/endpoint"
 )
 

@@ -1,5 +1,7 @@
 // Package allowlist reads the short form of egress rules, such as "example.org, example.net:80,443".
 // Every command and every integration that takes such a list uses this package, so all take the same.
+//
+// A runtime needs only [Parse], [Set.Words] and [Entry]. The other names are for mknet's programs, and may change.
 package allowlist
 
 import (
