@@ -26,7 +26,7 @@ metrics:
   enabled: true
   port: 9464
 
-# The resolver. Without it, no rule with a domain name opens anything, and an endpoint
+# The DNS proxy. Without it, no rule with a domain name opens anything, and an endpoint
 # whose SecurityGroups have names resolves none. Other pods ask their DNS servers directly.
 names:
   enabled: true

@@ -46,7 +46,7 @@ func (e entry) whyIdle(s service) error {
 	case e.isHostPort(s):
 		return fmt.Errorf("opens nothing here: only a job or a network of containers reaches the host's localhost, with --allow localhost:%d or -o allow=localhost:%[1]d", s.ports.From)
 	case e.isLoopbackName(), e.isWithin(ownAddresses):
-		return errors.New("opens nothing, because a sandbox has a localhost of its own: for a TCP server of this host, write localhost:PORT")
+		return errors.New("opens nothing, because a workload has a localhost of its own: for a TCP server of this host, write localhost:PORT")
 	case e.isWithin(notForwarded):
 		return errors.New("opens nothing, because mknet forwards no multicast, broadcast or link-local packets: remove it")
 	}

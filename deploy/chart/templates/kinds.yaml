@@ -234,7 +234,7 @@ items:
                             securityGroupRef: *ref
                             domain: {<<: *domain, nullable: false}
                             private: *private
-                            address: {type: string, maxLength: 45, anyOf: [{format: ipv4}, {format: ipv6}], description: The resolver answers with this address.}
+                            address: {type: string, maxLength: 45, anyOf: [{format: ipv4}, {format: ipv6}], description: The DNS proxy answers with this address.}
 - apiVersion: apiextensions.k8s.io/v1
   kind: CustomResourceDefinition
   metadata: {name: attachments.mknet.internal}

@@ -1,5 +1,5 @@
 {{- if (.Values.names | default dict | dig "enabled" true) -}}
-# The resolver for policies with domain names. It has pods of its own, so that lookups go on
+# The DNS proxy for policies with domain names. It has pods of its own, so that lookups go on
 # while mknetd restarts.
 apiVersion: apps/v1
 kind: DaemonSet

@@ -60,7 +60,7 @@ func (c *checker) checkBinding(ctx context.Context) error {
 		selector := api.Selector{Generation: c.child.endpoint.Generation}
 		_, err := c.Client.Bind(ctx, api.BindRequest{Selector: selector, Sandbox: rival}, nil)
 		if err == nil {
-			return errors.New("mknetd has given the endpoint of a running child to another sandbox")
+			return errors.New("mknetd has given the endpoint of a running child to another child")
 		}
 		if api.CodeOf(err) != api.FailedPrecondition {
 			return err

@@ -89,7 +89,7 @@ func (f *Files) writeResolvConfLocked() {
 		err = f.coverLocked(f.resolvConf, link.ResolvConf(f.dns), err)
 	}
 	if err == nil && changed {
-		f.log.Info("resolver configured", "path", f.resolvConf, "servers", f.dns.Nameservers)
+		f.log.Info("DNS servers configured", "path", f.resolvConf, "servers", f.dns.Nameservers)
 	}
 	if err != nil && !f.failed {
 		f.log.Warn("the DNS servers were not written: give --resolv-conf a writable path, or none",

@@ -33,7 +33,7 @@ func EnsureResolvConf(path string, d endpoint.DNS) (changed bool, err error) {
 		return false, nil
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return false, fmt.Errorf("resolver: %w", err)
+		return false, fmt.Errorf("write resolv.conf: %w", err)
 	}
 	err = atomicfile.Write(path, text, 0o644)
 	// EBUSY: path is a mount point (rename(2)). The other errors: the folder is read-only,
@@ -42,7 +42,7 @@ func EnsureResolvConf(path string, d endpoint.DNS) (changed bool, err error) {
 		err = writeInPlace(path, text)
 	}
 	if err != nil {
-		return false, fmt.Errorf("resolver: %w", err)
+		return false, fmt.Errorf("write resolv.conf: %w", err)
 	}
 	return true, nil
 }

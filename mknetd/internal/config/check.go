@@ -106,7 +106,7 @@ func (c *Config) checkMetrics(f *faults) {
 	case err != nil:
 		f.add("metricsAddress", "%s", err)
 	case !a.Addr().IsLoopback() && !c.Kubernetes.Enabled():
-		f.add("metricsAddress", "%q is not a loopback address, and metrics have no encryption (use a proxy with TLS, or scrape the TCP listener of the API)", c.MetricsAddress)
+		f.add("metricsAddress", "%q is not a loopback address, and metrics have no encryption (use a reverse proxy with TLS, or scrape the TCP listener of the API)", c.MetricsAddress)
 	}
 }
 

@@ -74,7 +74,7 @@ func (c Config) Warnings() (lines []string) {
 		}
 	}
 	if len(ResolverSocket(c.Socket)) > maxSocketBytes {
-		lines = append(lines, "socket: is too long for the resolver, which adds .names to it")
+		lines = append(lines, "socket: is too long for the DNS proxy, which adds .names to it")
 	}
 	return lines
 }

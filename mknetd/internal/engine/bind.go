@@ -99,11 +99,11 @@ func (e *Engine) mayRebind(ctx context.Context, ep endpoint.Endpoint) error {
 		return nil
 	}
 	if b.Shim == nil {
-		return api.Errorf(api.FailedPrecondition, "endpoint %s: is bound to sandbox %s (since %s, by %s): UNBIND that one first",
+		return api.Errorf(api.FailedPrecondition, "endpoint %s: is bound to the child %s (since %s, by %s): UNBIND that one first",
 			ep.Generation, b.Sandbox, b.BoundAt.Format(time.RFC3339), processName(b.By))
 	}
 	if shim := e.liveness.activeCarrier(ctx, ep); shim != nil {
-		return api.Errorf(api.FailedPrecondition, "endpoint %s: is bound to sandbox %s and its %s is alive: stop it or UNBIND first",
+		return api.Errorf(api.FailedPrecondition, "endpoint %s: is bound to the child %s and its %s is alive: stop it or UNBIND first",
 			ep.Generation, b.Sandbox, processName(*shim))
 	}
 	return nil
@@ -164,7 +164,7 @@ func (e *Engine) Unbind(
 
 // boundToAnother reports that the endpoint is not bound to the caller's sandbox.
 func boundToAnother(ep endpoint.Endpoint, callers endpoint.Sandbox) error {
-	return api.Errorf(api.StaleGeneration, "endpoint %s: is bound to sandbox %s, not to %s",
+	return api.Errorf(api.StaleGeneration, "endpoint %s: is bound to the child %s, not to %s",
 		ep.Generation, ep.Binding.Sandbox, callers)
 }
 

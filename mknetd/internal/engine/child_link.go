@@ -52,7 +52,7 @@ func (v View) judgeLink(ctx context.Context, ep endpoint.Endpoint, reported api.
 	carrier := ep.Binding.Carrier()
 	switch {
 	case carrier == nil:
-		return shimAway, "no mk-shim has attached for sandbox " + ep.Binding.Sandbox.String()
+		return shimAway, "no mk-shim has attached for the child " + ep.Binding.Sandbox.String()
 	case offline.ShimHasEnded(reported.Cause):
 		return shimDead, whyOffline(reported)
 	case !process.Lives(*carrier):
@@ -74,7 +74,7 @@ var offlineCauses = map[string]string{
 	offline.Unreached: "the child's mk-agent does not answer",
 	offline.Stopped:   "the child's mk-agent was stopped",
 	offline.Link:      "the child's mk-agent cannot configure its link",
-	offline.Rebooted:  "the child has rebooted, and needs a new token and generation",
+	offline.Rebooted:  "the child has rebooted, and needs a new token and sandbox generation",
 	offline.Exited:    "the child's command has exited",
 	offline.Failed:    "the shim has ended with an error",
 }

@@ -139,7 +139,7 @@ func (s *ShimReports) reportShim(gen endpoint.Generation, req api.CountersReport
 	case err != nil:
 		return err
 	case ep.Binding == nil || ep.Binding.Sandbox != req.Sandbox:
-		return api.Errorf(api.StaleGeneration, "endpoint %s: is not bound to sandbox %s", gen, req.Sandbox)
+		return api.Errorf(api.StaleGeneration, "endpoint %s: is not bound to the child %s", gen, req.Sandbox)
 	}
 	if err := checkAttached(ep, peer); err != nil {
 		return err

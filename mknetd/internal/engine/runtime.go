@@ -34,7 +34,7 @@ func (e *Engine) BindRuntime(
 	switch b := ep.Binding; {
 	case b == nil:
 	case b.Sandbox != sandbox:
-		return ep, api.Errorf(api.AlreadyExists, "endpoint %s: is bound to sandbox %s: RELEASE that one first",
+		return ep, api.Errorf(api.AlreadyExists, "endpoint %s: is bound to the child %s: RELEASE that one first",
 			gen, b.Sandbox)
 	case b.Runtime != nil && cmp.Or(names, b.Runtime.Attachment) != b.Runtime.Attachment:
 		return ep, api.Errorf(api.AlreadyExists, "endpoint %s: is bound as %s", gen, b.Runtime.Attachment)
@@ -138,7 +138,7 @@ func (e *Engine) ReportRuntime(gen endpoint.Generation, report api.CountersRepor
 
 func checkRuntime(ep endpoint.Endpoint, sandbox endpoint.Sandbox) error {
 	if b := ep.Binding; b == nil || b.Sandbox != sandbox || b.Runtime == nil {
-		return api.Errorf(api.StaleGeneration, "endpoint %s: is not bound to sandbox %s", ep.Generation, sandbox)
+		return api.Errorf(api.StaleGeneration, "endpoint %s: is not bound to the child %s", ep.Generation, sandbox)
 	}
 	return nil
 }

@@ -59,7 +59,7 @@ func (e *Engine) reconcileShared(ctx context.Context) (err error) {
 	gaps := e.host.CloseGaps(ctx, all, dataPath) // before health says that nothing is pending
 	e.queue.markChecked(sharedObjects)
 	if unread != nil { // only now, because the next try queues no endpoint for the start
-		unread = fmt.Errorf("audit the endpoints' rules: %w", unread)
+		unread = fmt.Errorf("compare the endpoints' rules: %w", unread)
 	}
 	if err := errors.Join(unread, gaps, e.policy.Retry()); err != nil {
 		return err

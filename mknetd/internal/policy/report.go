@@ -57,7 +57,7 @@ func (m *Manager) Report(h *api.Health) {
 func (m *Manager) noDatapath(err error) api.HealthCause {
 	c := api.HealthCause{
 		Code:    "no-data-path",
-		Message: fmt.Sprintf("there is no eBPF data path (%v). Each audit tries again", err),
+		Message: fmt.Sprintf("there is no eBPF data path (%v). Each resync tries again", err),
 	}
 	switch {
 	case len(m.rules.Entries()) > 0:

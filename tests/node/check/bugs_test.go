@@ -64,7 +64,7 @@ var bugs = []bug{
 	{name: "the kernel panics", step: "boot", words: "Kernel panic", boot: "echo Kernel panic; exit 1"},
 	{name: "a container", step: "own-kernel", words: "boot ID", boot: "umount -n /proc/sys/kernel/random/boot_id"},
 	{
-		name: "BIND takes a used endpoint", step: "bind", words: "another sandbox",
+		name: "BIND takes a used endpoint", step: "bind", words: "another child",
 		at: inRebind, code: "return nil",
 	},
 	{

@@ -131,7 +131,7 @@ func TestArchiveLeadsAUserToAJob(t *testing.T) {
 	netlab.Contains(t, c.enter(t, firstJob), "site a.test")
 
 	stopListener(t, namesPath)
-	_, warning, _ := strings.Cut(c.enter(t, "bin/mknetd run --allow a.test true"), "the resolver does not run")
+	_, warning, _ := strings.Cut(c.enter(t, "bin/mknetd run --allow a.test true"), "the DNS proxy does not run")
 	c.enter(t, stepIn(t, warning))
 	netlab.Eventually(t, node.Patience, process.Listens(namesPath))
 	netlab.Contains(t, c.enter(t, firstJob), "site a.test")

@@ -84,8 +84,8 @@ func TestRulesThatCannotWorkGetAWarning(t *testing.T) {
 	check("strict", strings.Replace(host, "3128", "53", 1), "")
 	check("strict", "egress: [{to: [{cidr: 0.0.0.0/0}]}]", "")
 	check("free", "egressDefault: allow, "+host, "allow has no effect")
-	check("free", site, "the resolver does not run")
-	check("free", "egressDefault: reject", "the resolver does not run")
+	check("free", site, "the DNS proxy does not run")
+	check("free", "egressDefault: reject", "the DNS proxy does not run")
 	n.StartNames(t)
 	check("free", site, "")
 }

@@ -11,7 +11,7 @@ notes() { helm install net "$repo/deploy/chart" -n own --dry-run=client "$@" | s
 check "Helm's notes lead to doctor and a first list" "kubectl mknet doctor.*mknet.internal/allow=" notes
 check "from prefer to require" "port 51 .*helm upgrade net .* -n own .* --set encrypt=require .*clusterCIDRs" \
 	notes --set encrypt=prefer,config.kubernetes.wireguardPort=51
-check "and say what is turned off" "no resolver.*does not refuse" notes --set names.enabled=false,admission.enabled=false
+check "and say what is turned off" "no DNS proxy.*does not refuse" notes --set names.enabled=false,admission.enabled=false
 check "values of an older release get the admission policies" mknet-require-list helm template "$repo/deploy/chart" --set admission=null
 check "kubectl mknet refuses a mistyped command" "no command docter" "$repo/deploy/kubectl-mknet" docter
 

@@ -51,7 +51,7 @@ soon "with a list they run" Running tenant get pods -l app=web
 unchecked annotate namespace slips mknet.internal/allow=example.org &> /dev/null
 soon "a list on the Namespace gives an Event" "OPEN.*on a Namespace" told NotEnforced one
 
-soon "a pod with names hears that the resolver is gone" "resolver does not run" told NotEnforced box
+soon "a pod with names hears that the DNS proxy is gone" "DNS proxy does not run" told NotEnforced box
 resolvers patch -p '{"spec": {"template": {"spec": {"nodeSelector": {"no": null}}}}}'
 resolvers rollout status
 soon "and works when it is back" "^from $box$" call slips/box one

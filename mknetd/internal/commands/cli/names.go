@@ -19,18 +19,18 @@ import (
 	"mknet/mknetd/internal/names/resolver"
 )
 
-const namesHelp = `Names runs the DNS proxy. If an endpoint's policy has domain names, the proxy
-answers its DNS queries, and opens the addresses in the replies. Without the proxy,
-no name opens. It also runs the relay that checks HTTP requests to port 80. Run it
-beside serve, with the same configuration. It keeps working while serve restarts.
-Messages and metrics call it the resolver.
+const namesHelp = `Names runs the DNS proxy. If an endpoint's policy has domain names, the DNS proxy
+answers its DNS queries, and opens the addresses in the replies. Without it, no name
+opens. It also runs the HTTP relay, which checks requests to port 80 and to your
+company's proxy. Run it beside serve, with the same configuration. It keeps working
+while serve restarts.
 
-SIGHUP loads the program and the configuration again. A second proxy takes over
+SIGHUP loads the program and the configuration again. A second DNS proxy takes over
 from a running one. Neither loses a query.
 
 If you give serve flags for pools, directories or Kubernetes, repeat them here.
 
-Exit status: 0 stopped, or --check found no error; 1 the proxy failed; 2 wrong
+Exit status: 0 stopped, or --check found no error; 1 the DNS proxy failed; 2 wrong
 arguments or configuration.`
 
 func (p *Program) namesCommand() *cobra.Command {

@@ -59,5 +59,5 @@ func (j *job) awaitResolver() {
 		return
 	}
 	daemonAge := time.Since(info.ModTime()).Abs()
-	j.await("the resolver to start", config.ResolverSocket(j.socket), startPatience-daemonAge, cure.StartResolver())
+	j.await("the DNS proxy to start", config.ResolverSocket(j.socket), startPatience-daemonAge, cure.StartResolver())
 }

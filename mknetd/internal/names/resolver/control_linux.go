@@ -184,7 +184,7 @@ func (p *parent) serveControl(listener net.Listener) {
 		case askSockets:
 			if _, _, err := conn.(*net.UnixConn).WriteMsgUnix(request[:], unix.UnixRights(p.sockets.descriptors()...), nil); err == nil {
 				p.superseded.Store(true)
-				p.Log.Info("a new resolver has taken over, you can stop this one")
+				p.Log.Info("a new DNS proxy has taken over, you can stop this one")
 			}
 		}
 		conn.Close()

@@ -32,7 +32,7 @@ type sockets struct {
 // socketsOf takes ownership of the files.
 func socketsOf(files, ipv6 []*os.File) (*sockets, error) {
 	if len(files) != 4 || len(ipv6) != 0 && len(ipv6) != 2 {
-		return nil, errors.Join(fmt.Errorf("the last resolver has left %d and %d sockets instead of 4 and 2", len(files), len(ipv6)), fdpass.CloseAll(files), fdpass.CloseAll(ipv6))
+		return nil, errors.Join(fmt.Errorf("the last DNS proxy has left %d and %d sockets instead of 4 and 2", len(files), len(ipv6)), fdpass.CloseAll(files), fdpass.CloseAll(ipv6))
 	}
 	var fds []int
 	var err error

@@ -124,7 +124,7 @@ func (s slips) faults() (faults []Fault) {
 
 // FaultsWithoutResolver returns the faults that a missing resolver causes.
 func (c *Compiler) FaultsWithoutResolver() (faults []Fault) {
-	const message = "no name resolves, because mknet's resolver does not run on the pod's node. " +
+	const message = "no name resolves, because mknet's DNS proxy does not run on the pod's node. " +
 		"Ask an administrator for the DaemonSet mknet-names (names.enabled in the Helm chart)"
 	for m := range c.local {
 		list := m.tenant.lists[allowSlot]

@@ -90,6 +90,6 @@ func (m *Member) RefuseBridge(all []*Member, hasDefaultRoute bool) error {
 		return nil
 	}
 	return fmt.Errorf("the container has %s of another driver, which would lead around the list: "+
-		"give it only networks of mknet. If it needs that network, as for a shared proxy, "+
+		"give it only networks of mknet. If it needs that network, as for a reverse proxy, "+
 		"make it again with the driver mknet and without a list", which)
 }
