@@ -138,7 +138,7 @@ func TestManualHasTheDifferences(t *testing.T) {
 	suite.Quick(t)
 	page, err := os.ReadFile("../../../docs/reference/lists.md")
 	netlab.Must(t, err)
-	_, table, _ := strings.Cut(string(page), "| case | the relay's change |\n|---|---|\n")
+	_, table, _ := strings.Cut(string(page), "| case | change |\n|---|---|\n")
 	table, _, _ = strings.Cut(table, "\n\n")
 	var want string
 	for _, difference := range differences {
