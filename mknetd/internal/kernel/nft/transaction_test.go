@@ -1,34 +1,23 @@
 package nft
 
 import (
+	"errors"
 	"testing"
 
-	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
-	"github.com/mdlayher/netlink"
-	"github.com/mdlayher/netlink/nltest"
-	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/linux/nlio"
+	"mknet/tests/lab/suite"
 )
 
-func TestDirectionHasOneByte(t *testing.T) {
-	var sent []netlink.Message
-	c := transactionOn(nltest.Dial(func(batch []netlink.Message) ([]netlink.Message, error) {
-		sent = append(sent, batch...)
-		return nil, unix.EPERM
-	}))
-	c.AddRule(&nftables.Rule{
-		Table: &nftables.Table{}, Chain: &nftables.Chain{},
-		Exprs: []Expression{&expr.Ct{Key: expr.CtKeyDST, Register: Register}},
-	})
-	if err := c.Flush(); err == nil {
-		t.Error("the socket's error is lost")
+func TestRefusedTransactionLeavesNothing(t *testing.T) {
+	suite.Root(t)
+	table := sample()
+	table.Chains[0].Rules = append(table.Chains[0].Rules, []Expression{&expr.Verdict{Kind: expr.VerdictJump, Chain: "no"}})
+	if _, err := table.Make(); !errors.Is(err, unix.ENOENT) {
+		t.Errorf("a jump to a missing chain gives %v, want ENOENT", err)
 	}
-	rule := nlio.Behind(sent[1].Data, nl.SizeofNfgenmsg)
-	ct := rule.Get(unix.NFTA_RULE_EXPRESSIONS).Get(unix.NFTA_LIST_ELEM).Get(unix.NFTA_EXPR_DATA)
-	if len(ct.Get(unix.NFTA_CT_DIRECTION)) != 1 || ct.Get(unix.NFTA_CT_DREG).BigEndian() != Register {
-		t.Errorf("the expression is % x", ct)
+	if found, err := table.Remove(); found || err != nil {
+		t.Errorf("the table is there: %t, %v", found, err)
 	}
 }
