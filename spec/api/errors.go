@@ -3,6 +3,8 @@ package api
 import (
 	"errors"
 	"fmt"
+
+	"mknet/spec/endpoint"
 )
 
 // Code is the stable name of a kind of error.
@@ -54,6 +56,24 @@ type Error struct {
 	Message   string   `json:"message"`           // one line: what failed, for which object, why, and the next step
 	Retryable bool     `json:"retryable"`         // the same call may succeed later
 	Details   []string `json:"details,omitempty"` // one line each: faults, causes, limits
+	// Reason tells apart errors with one Code, if a caller can act on the difference.
+	Reason endpoint.Reason `json:"reason,omitempty"`
+	Args   endpoint.Args   `json:"args,omitempty"`
+}
+
+// The reasons of an Error for a request that mknetd does not know. An ADD that a HealthCause blocks has that cause's
+// code as its reason.
+const (
+	UnknownRoute     endpoint.Reason = "unknown-route"     // args: method, path
+	UnknownParameter endpoint.Reason = "unknown-parameter" // args: name
+	UnknownField     endpoint.Reason = "unknown-field"     // args: name
+)
+
+// WithReason sets the reason and its arguments, and returns e.
+func (e *Error) WithReason(reason endpoint.Reason, args endpoint.Args) *Error {
+	e.Reason = reason
+	e.Args = args
+	return e
 }
 
 func (e *Error) Error() string { return string(e.Code) + ": " + e.Message }

@@ -62,4 +62,6 @@ type NetworkList struct {
 	FileDiffers bool     `json:"fileDiffers,omitempty"` // File has other entries than the list, also before a change
 	Result      string   `json:"result,omitempty"`      // of a change: "changed" or "unchanged"
 	Warnings    []string `json:"warnings,omitempty"`
+
+	Reasons []endpoint.Reason `json:"reasons,omitempty"` // see PolicyChange
 }

@@ -1,6 +1,10 @@
 package api
 
-import "net/netip"
+import (
+	"net/netip"
+
+	"mknet/spec/endpoint"
+)
 
 // PolicyApplyRequest applies policy documents: POST /v1/policy/apply -> 200 PolicyChange.
 // If one has a fault, none is applied, and the error has all faults in its details.
@@ -26,7 +30,15 @@ type PolicyDeleteRequest struct {
 type PolicyChange struct {
 	Results  []PolicyResult `json:"results"`
 	Warnings []string       `json:"warnings,omitempty"` // stored, but not enforced, or probably not what was meant
+	// Reasons has the codes of the warnings that a caller can act on.
+	Reasons []endpoint.Reason `json:"reasons,omitempty"`
 }
+
+// The reasons of warnings.
+const (
+	NotStored  endpoint.Reason = "not-stored"  // the change is in force, but a reboot would undo it
+	NoResolver endpoint.Reason = "no-resolver" // the rules have domain names, but `mknetd names` does not run
+)
 
 // PolicyResult is the result for one document.
 type PolicyResult struct {

@@ -266,9 +266,10 @@ const CausePodPools = "pod-pools-unusable"
 
 // HealthCause is a reason why mknetd is not ready, or works only in part.
 type HealthCause struct {
-	Code    string `json:"code"` // "pool-exhausted", "egress-missing", "store-unwritable", "deferred-dels", "degraded", ...
-	Message string `json:"message"`
-	Blocks  bool   `json:"blocks"` // new ADDs fail
+	Code    string        `json:"code"`           // "pool-exhausted", "egress-missing", "store-unwritable", "deferred-dels", "degraded", ...
+	Args    endpoint.Args `json:"args,omitempty"` // generation, if it is about one endpoint; pool, if about one pool
+	Message string        `json:"message"`
+	Blocks  bool          `json:"blocks"` // new ADDs fail
 	// Mode is set if only endpoints of this mode are affected.
 	Mode endpoint.Mode `json:"mode,omitempty"`
 }

@@ -285,6 +285,7 @@ var bodies = []any{
 	endpoint.Device{},
 	endpoint.Guest{},
 	endpoint.Fault{},
+	endpoint.Cause{},
 }
 
 // attachmentOptional are schemas that can select an endpoint without an attachment.
@@ -295,8 +296,8 @@ func (d *Document) CompareTypes() []string {
 	var faults []string
 	seen := map[string]bool{
 		"Generation": true, "MAC": true, "State": true, "Mode": true, "Access": true, "Outcome": true,
-		"ProbeStep": true,
-		"Address":   true, "Prefix": true, "Code": true, "Policy": true, "List": true,
+		"ProbeStep": true, "Reason": true, "Args": true,
+		"Address": true, "Prefix": true, "Code": true, "Policy": true, "List": true,
 	}
 	for _, b := range bodies {
 		t := reflect.TypeOf(b)

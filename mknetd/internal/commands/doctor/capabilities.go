@@ -16,5 +16,6 @@ func checkCapabilities(only []string) []Finding {
 	if missing == nil || (len(only) > 0 && !asked) {
 		return []Finding{}
 	}
-	return []Finding{{Check: "kernel", What: missing.What + ". Doctor cannot check the kernel", Do: missing.Cure}}
+	what := missing.What + ". Doctor cannot check the kernel"
+	return []Finding{{Check: "kernel", Reason: "no-capabilities", What: what, Do: missing.Cure}}
 }

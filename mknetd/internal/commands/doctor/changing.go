@@ -49,6 +49,11 @@ func (n *Input) settledDifferences(ctx context.Context) (api.Differences, error)
 	}
 	// A container that came and went during the comparison looks like an orphan, but only once.
 	again, err := n.client.Differences(ctx)
-	all.Differences = slices.DeleteFunc(all.Differences, func(d api.Difference) bool { return d.Orphan && !slices.Contains(again.Differences, d) })
+	all.Differences = slices.DeleteFunc(all.Differences, func(d api.Difference) bool {
+		isSame := func(o api.Difference) bool {
+			return o.Orphan && o.Kind == d.Kind && o.Object == d.Object && o.Generation == d.Generation
+		}
+		return d.Orphan && !slices.ContainsFunc(again.Differences, isSame)
+	})
 	return all, err
 }
