@@ -1,9 +1,6 @@
 package endpoint
 
-import (
-	"slices"
-	"strings"
-)
+import "maps"
 
 // Status is the state, followed by ",degraded" and ",leaving" if they apply.
 func (e Endpoint) Status() string {
@@ -17,21 +14,36 @@ func (e Endpoint) Status() string {
 	return s
 }
 
-const outagePrefix = "probe "
+// SetFaults replaces Degraded and DegradedCauses. Without faults, the endpoint is healthy.
+func (e *Endpoint) SetFaults(faults ...Fault) {
+	e.Degraded = nil
+	e.DegradedCauses = nil
+	for _, f := range faults {
+		args := Args{"kind": f.Kind, "object": f.Object, "where": f.Where}
+		maps.Copy(args, f.Args)
+		e.Degraded = append(e.Degraded, f.String())
+		e.DegradedCauses = append(e.DegradedCauses, Cause{f.Reason, args})
+	}
+}
 
-// OutageReason returns the reason in Degraded for a probe that fails in this step.
-func OutageReason(step, why string) string { return outagePrefix + step + ": " + why }
-
-func isOutage(reason string) bool { return strings.HasPrefix(reason, outagePrefix) }
+// SetOutage marks the endpoint as degraded because its probe fails in this step.
+func (e *Endpoint) SetOutage(step, why string) {
+	e.Degraded = []string{"probe " + step + ": " + why}
+	e.DegradedCauses = []Cause{{ProbeFailed, Args{"step": step}}}
+}
 
 // OutageStep returns the step in which the endpoint's probe fails, or an empty text.
 func (e Endpoint) OutageStep() string {
-	if len(e.Degraded) == 0 || !isOutage(e.Degraded[0]) {
+	if len(e.DegradedCauses) == 0 || e.DegradedCauses[0].Reason != ProbeFailed {
 		return ""
 	}
-	step, _, _ := strings.Cut(strings.TrimPrefix(e.Degraded[0], outagePrefix), ":")
-	return step
+	return e.DegradedCauses[0].Args["step"]
 }
 
-// Faults returns the reasons in Degraded that concern the endpoint's own objects.
-func (e Endpoint) Faults() []string { return slices.DeleteFunc(slices.Clone(e.Degraded), isOutage) }
+// Faults returns the texts in Degraded that concern the endpoint's own objects. An outage is none of them.
+func (e Endpoint) Faults() []string {
+	if e.OutageStep() != "" {
+		return nil
+	}
+	return e.Degraded
+}

@@ -199,7 +199,7 @@ func (e *Engine) replaceTun(ctx context.Context, ep endpoint.Endpoint, ns *netns
 	e.queue.Add(ep.Generation) // repairs the rest
 	_, err := e.store.UpdateBinding(ep.Generation, func(ep *endpoint.Endpoint) {
 		ep.TunUsed = false
-		ep.Degraded = nil
+		ep.SetFaults()
 	})
 	return err
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"reflect"
 	"slices"
 
 	"mknet/internal/crash"
@@ -55,9 +56,10 @@ func (e *Engine) Check(ctx context.Context, gen endpoint.Generation, sel api.Sel
 		faults = append(faults, inside...)
 	}
 	// A failed probe does not count: a runtime may replace a pod that fails CHECK, which would not end the outage.
-	ep.Degraded = ep.Faults()
-	if len(faults) == 0 && len(ep.Degraded) > 0 { // fixed since the last reconcile
-		ep.Degraded = nil
+	if ep.OutageStep() != "" {
+		ep.SetFaults()
+	} else if len(faults) == 0 && len(ep.Degraded) > 0 { // fixed since the last reconcile
+		ep.SetFaults()
 		e.queue.Add(gen)
 	}
 	shared, err := e.firewall.CheckShared(ctx)
@@ -106,6 +108,7 @@ func namespaceMissing(ep endpoint.Endpoint) endpoint.Fault {
 		Kind:    "netns",
 		Object:  ep.Namespace.Path,
 		Where:   endpoint.InHost,
+		Reason:  endpoint.Missing,
 		Problem: "missing",
 		Inspect: "ip netns list",
 	}
@@ -113,21 +116,20 @@ func namespaceMissing(ep endpoint.Endpoint) endpoint.Fault {
 
 // degrade updates the list of faults in the record of a READY endpoint.
 func (e *Engine) degrade(ep endpoint.Endpoint, faults []endpoint.Fault) error {
-	var reasons []string
-	for _, f := range faults {
-		reasons = append(reasons, f.String())
-	}
-	keepsOutage := len(reasons) == 0 && ep.OutageStep() != "" && e.cfg.AuditInterval > 0 // only the prober ends it
-	if keepsOutage || slices.Equal(reasons, ep.Degraded) {
+	next := ep
+	next.SetFaults(faults...)
+	keepsOutage := len(faults) == 0 && ep.OutageStep() != "" && e.cfg.AuditInterval > 0 // only the prober ends it
+	sameCauses := reflect.DeepEqual(next.DegradedCauses, ep.DegradedCauses)
+	if keepsOutage || (sameCauses && slices.Equal(next.Degraded, ep.Degraded)) {
 		return nil
 	}
-	updated, err := e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) { ep.Degraded = reasons })
+	updated, err := e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) { ep.SetFaults(faults...) })
 	if err != nil {
 		return err
 	}
 	degradedRecorded.Here()
-	if len(reasons) > 0 {
-		e.log.Warn("endpoint is degraded", "generation", ep.Generation.String(), "faults", reasons,
+	if len(faults) > 0 {
+		e.log.Warn("endpoint is degraded", "generation", ep.Generation.String(), "faults", updated.Degraded,
 			"name", records.Name(ep))
 	} else {
 		logEvent(e.log, "healthy", updated, endpoint.Process{})
@@ -153,6 +155,7 @@ func (e *Engine) repair(
 				Kind:    o.Kind,
 				Object:  o.Name,
 				Where:   o.Where,
+				Reason:  endpoint.CheckFailed,
 				Problem: err.Error(),
 			})
 			errs = append(errs, fmt.Errorf("check %s: %w", o, err))

@@ -27,6 +27,7 @@ func (j *janitor) damaged(ctx context.Context) (list []endpoint.Endpoint, err er
 		}
 		ep.State = endpoint.Ready
 		ep.Degraded = []string{"its record cannot be read: " + why.Error()}
+		ep.DegradedCauses = []endpoint.Cause{{Reason: endpoint.RecordUnusable}}
 		i := slices.IndexFunc(objects, func(o orphan) bool {
 			return o.generation == gen && links.Owned{Kind: o.kind, Name: o.name, Generation: gen}.IsHostLink()
 		})

@@ -70,6 +70,7 @@ func (e *Engine) Differences(ctx context.Context) (api.Differences, error) {
 				Kind:    o.kind,
 				Object:  o.name,
 				Where:   endpoint.InHost,
+				Reason:  endpoint.Orphan,
 				Problem: "no record has it",
 			},
 			Orphan:      true,

@@ -158,11 +158,11 @@ func (p *prober) restoreNAT(ctx context.Context) {
 
 // record writes an outage into the record, or ends it. It skips a locked endpoint until its next probe.
 func (p *prober) record(ep endpoint.Endpoint, loss api.Loss) error {
-	var reasons []string
+	var next endpoint.Endpoint
 	if loss.Step != "" && !loss.Denied {
-		reasons = []string{endpoint.OutageReason(string(loss.Step), loss.Why)}
+		next.SetOutage(string(loss.Step), loss.Why)
 	}
-	if slices.Equal(reasons, ep.Degraded) {
+	if slices.Equal(next.Degraded, ep.Degraded) {
 		return nil
 	}
 	unlock, held := p.attachments.tryLock(ep.Attachment)
@@ -174,12 +174,14 @@ func (p *prober) record(ep endpoint.Endpoint, loss api.Loss) error {
 	if err != nil || !trace.Probeable(ep) {
 		return unlessNotFound(err)
 	}
-	if len(reasons) > 0 {
+	if len(next.Degraded) > 0 {
 		p.log.Warn("the probe of an endpoint fails", "generation", ep.Generation.String(), "step", loss.Step,
 			"why", loss.Why, "inspect", loss.Inspect, "name", records.Name(ep))
 	} else {
 		logEvent(p.log, "healthy", ep, endpoint.Process{})
 	}
-	_, err = p.store.Update(ep.Generation, func(ep *endpoint.Endpoint) { ep.Degraded = reasons })
+	_, err = p.store.Update(ep.Generation, func(ep *endpoint.Endpoint) {
+		ep.Degraded, ep.DegradedCauses = next.Degraded, next.DegradedCauses
+	})
 	return err
 }

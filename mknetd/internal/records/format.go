@@ -55,6 +55,7 @@ func decode(gen endpoint.Generation, text []byte) (*record, error) {
 	if ip := ep.IPv6; ep.DualStack() && (!ip.Address.Is6() || !ip.Gateway.Is6() || !ip.Subnet.Contains(ip.Address)) {
 		return nil, errors.New("lacks its IPv6 address, subnet or gateway")
 	}
+	migrateDegraded(&ep)
 	return &record{ep: &ep, sum: crc32.ChecksumIEEE(text)}, nil
 }
 

@@ -69,3 +69,37 @@ func TestUnsupportedRecords(t *testing.T) {
 		})
 	}
 }
+
+// Release 0.11 has stored only the texts of a degraded endpoint.
+func TestDegradedTextsKeepTheirMeaning(t *testing.T) {
+	for name, c := range map[string]struct {
+		stored string
+		reason endpoint.Reason
+		step   string
+	}{
+		"an outage": {`"probe host: filter FORWARD: -j DROP"`, endpoint.ProbeFailed, "host"},
+		"faults":    {`"tun probe (host): missing", "route 10.0.0.2 (host): missing"`, endpoint.UnknownFault, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir, ep := edited(t, `"mode":`, `"degraded": [`+c.stored+`], "mode":`)
+			got, err := open(t, dir).Get(ep.Generation)
+			if err != nil || `"`+strings.Join(got.Degraded, `", "`)+`"` != c.stored {
+				t.Fatalf("got the texts %q and %v, want %s", got.Degraded, err, c.stored)
+			}
+			if len(got.DegradedCauses) != len(got.Degraded) || got.DegradedCauses[0].Reason != c.reason {
+				t.Errorf("got the causes %v, want %s for each text", got.DegradedCauses, c.reason)
+			}
+			if got.OutageStep() != c.step || (len(got.Faults()) == 0) != (c.step != "") {
+				t.Errorf("got the step %q and the faults %q, want the step %q", got.OutageStep(), got.Faults(), c.step)
+			}
+		})
+	}
+}
+
+func TestStoredCausesWinOverTexts(t *testing.T) {
+	dir, ep := edited(t, `"mode":`, `"degraded": ["probe x (host): missing"], "degradedCauses": [{"reason": "missing"}], "mode":`)
+	got, err := open(t, dir).Get(ep.Generation)
+	if err != nil || got.OutageStep() != "" || len(got.DegradedCauses) != 1 {
+		t.Errorf("got the causes %v and %v, want only the stored one", got.DegradedCauses, err)
+	}
+}
