@@ -2,7 +2,6 @@ package api
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"unicode/utf8"
 
@@ -16,7 +15,21 @@ func Decode(data []byte, v any) error {
 		return err
 	}
 	strict, err := json.UnmarshalStrict(data, v)
-	return cmp.Or(err, errors.Join(strict...))
+	if err != nil || len(strict) == 0 {
+		return err
+	}
+	// The library has one type for unknown and repeated fields, so ask again for the unknown ones alone.
+	unknown, _ := json.UnmarshalStrict(data, v, json.DisallowUnknownFields)
+	if field, ok := errors.AsType[json.FieldError](errors.Join(unknown...)); ok {
+		return &UnknownFieldError{errors.Join(strict...), field.FieldPath()}
+	}
+	return errors.Join(strict...)
+}
+
+// UnknownFieldError is the error of Decode if the request has a field that its type lacks.
+type UnknownFieldError struct {
+	error
+	Name string // of the first one, such as "pod.labls"
 }
 
 func checkObject(data []byte) error {

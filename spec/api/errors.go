@@ -61,10 +61,9 @@ type Error struct {
 	Args   endpoint.Args   `json:"args,omitempty"`
 }
 
-// The reasons of an Error for a request that mknetd does not know. An ADD that a HealthCause blocks has that cause's
-// code as its reason.
+// The reasons of an Error for a request that mknetd does not know. A refused ADD may have the code of a HealthCause.
 const (
-	UnknownRoute     endpoint.Reason = "unknown-route"     // args: method, path
+	UnknownRoute     endpoint.Reason = "unknown-route"     // no such path, or not with this method
 	UnknownParameter endpoint.Reason = "unknown-parameter" // args: name
 	UnknownField     endpoint.Reason = "unknown-field"     // args: name
 )

@@ -300,7 +300,8 @@ func (c *Client) decode(r request, resp *http.Response, body []byte, out any) er
 		return nil
 	case e.Code == "" || e.Message == "":
 		return c.bad(r, "status %d without an error code", resp.StatusCode)
-	case unknownToDaemon(e.Message):
+	case e.Reason == api.UnknownRoute, e.Reason == api.UnknownParameter, e.Reason == api.UnknownField:
+		// This client sends only what its own release knows.
 		e.Message += " (the running mknetd is older than this program: upgrade and restart mknetd)"
 	}
 	return e

@@ -80,10 +80,3 @@ func transportError(ctx context.Context, addr, call string, err error) error {
 	}
 	return unreachable(Broken)
 }
-
-// unknownToDaemon recognizes the refusal of a route, method, parameter or field. This client
-// sends only those of its own release. mknetd has no error code for that, but its words are fixed.
-func unknownToDaemon(message string) bool {
-	return strings.HasSuffix(message, ": no such route") || strings.Contains(message, ": the path takes only ") ||
-		strings.Contains(message, `unknown field "`) || strings.Contains(message, `query parameter "`) && strings.HasSuffix(message, " is not known")
-}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"mime"
@@ -193,7 +194,8 @@ func (c *call) prepare(w http.ResponseWriter) error {
 	}
 	for name, values := range c.query {
 		if !slices.Contains(c.route.query, name) {
-			return bad("query parameter %.64q is not known", name)
+			return api.Errorf(api.InvalidArgument, "query parameter %.64q is not known", name).
+				WithReason(api.UnknownParameter, endpoint.Args{"name": fmt.Sprintf("%.64s", name)})
 		}
 		if len(values) != 1 {
 			return bad("query parameter %q occurs %d times", name, len(values))
@@ -218,11 +220,13 @@ func (c *call) noRoute(w http.ResponseWriter) error {
 		}
 	}
 	if len(allow) == 0 {
-		return api.Errorf(api.NotFound, "%.16s %.64q: no such route", c.r.Method, c.r.URL.Path)
+		return api.Errorf(api.NotFound, "%.16s %.64q: no such route", c.r.Method, c.r.URL.Path).
+			WithReason(api.UnknownRoute, nil)
 	}
 	methods := strings.Join(allow, ", ")
 	w.Header().Set("Allow", methods)
-	return statusError{http.StatusMethodNotAllowed, api.Errorf(api.Unsupported, "%.16s %.64q: the path takes only %s", c.r.Method, c.r.URL.Path, methods)}
+	refusal := api.Errorf(api.Unsupported, "%.16s %.64q: the path takes only %s", c.r.Method, c.r.URL.Path, methods)
+	return statusError{http.StatusMethodNotAllowed, refusal.WithReason(api.UnknownRoute, nil)}
 }
 
 // readBody reads the body within Limits.Body. Then it removes the deadline, because the
@@ -243,7 +247,7 @@ func (c *call) readBody(w http.ResponseWriter) error {
 // decode reads the body as a JSON object and checks it.
 func (c *call) decode(v any) error {
 	if err := api.Decode(c.body, v); err != nil {
-		return api.Errorf(api.InvalidArgument, "%s: body: %s", c.route.pattern, err)
+		return c.badBody(err)
 	}
 	if err := checkFirstPolicy(c.body, v); err != nil {
 		return err
@@ -252,6 +256,15 @@ func (c *call) decode(v any) error {
 		return v.Validate()
 	}
 	return nil
+}
+
+// badBody returns the refusal for an error of api.Decode.
+func (c *call) badBody(err error) error {
+	refusal := api.Errorf(api.InvalidArgument, "%s: body: %s", c.route.pattern, err)
+	if field, ok := errors.AsType[*api.UnknownFieldError](err); ok {
+		return refusal.WithReason(api.UnknownField, endpoint.Args{"name": fmt.Sprintf("%.64s", field.Name)})
+	}
+	return refusal
 }
 
 // write sends a whole reply or nothing.

@@ -36,6 +36,7 @@ func toError(err error) (int, *api.Error) {
 	switch {
 	case errors.As(err, &known):
 		e = &api.Error{Code: known.Code, Message: known.Message, Retryable: known.Retryable}
+		e.WithReason(known.Reason, known.Args)
 		for _, d := range known.Details {
 			e.Details = append(e.Details, quote.Joined(d))
 		}

@@ -127,6 +127,28 @@ func TestClientAndServer(t *testing.T) {
 	}
 }
 
+// A client learns from the reason that mknetd is older, and never from words that a user can put into a message.
+func TestUnknownRequestsHaveAReason(t *testing.T) {
+	s := serve(t, &fake{})
+	for _, c := range []struct {
+		method, path, body string
+		reason             endpoint.Reason
+		name               string
+	}{
+		{"GET", "/v1/later", "", specapi.UnknownRoute, ""},
+		{"PUT", "/v1/endpoints", "", specapi.UnknownRoute, ""},
+		{"GET", "/v1/endpoints?later=1", "", specapi.UnknownParameter, "later"},
+		{"POST", "/v1/endpoints", `{"mtu":1,"mtu":2,"pod":{"later":1}}`, specapi.UnknownField, "pod.later"},
+		{"POST", "/v1/endpoints", `{"mtu":1,"mtu":2}`, "", ""},
+		{"POST", "/v1/endpoints", create("mode", `"x: the path takes only y"`), "", ""},
+	} {
+		_, e, _ := s.do(t, c.method, c.path, c.body)
+		if e.Code == "" || e.Reason != c.reason || e.Args["name"] != c.name {
+			t.Errorf("%s %s %s: got %+v, want the reason %q and the name %q", c.method, c.path, c.body, e, c.reason, c.name)
+		}
+	}
+}
+
 // Wrong requests get the right error codes.
 func TestBadRequests(t *testing.T) {
 	s := serve(t, &fake{})

@@ -26,7 +26,7 @@ type Tenants interface {
 func setRuntimePart(ctx context.Context, p *Parts, c *call) (any, error) {
 	part, whole, err := readRuntimePart(c.body)
 	if err != nil {
-		return nil, api.Errorf(api.InvalidArgument, "%s: body: %v", c.route.pattern, err)
+		return nil, c.badBody(err)
 	}
 	ports, err := published.ParseFlags(part.Published)
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/api"
+	"mknet/spec/endpoint"
 )
 
 // refusal is an unmet precondition of ADD.
@@ -25,7 +26,8 @@ func hostRefusals(deferred interface{ tooMany() error }, policy interface{ Repor
 	policy.Report(&h)
 	for _, c := range h.Causes {
 		if c.Blocks {
-			all = append(all, refusal{c.Code, api.Retryablef(api.Unavailable, "%s", c.Message)})
+			err := api.Retryablef(api.Unavailable, "%s", c.Message).WithReason(endpoint.Reason(c.Code), c.Args)
+			all = append(all, refusal{c.Code, err})
 		}
 	}
 	return all
@@ -37,7 +39,7 @@ func poolRefusal(prefix6 netip.Prefix, overlap error) refusal {
 	if prefix6.IsValid() && links.DisabledIPv6() {
 		return refusal{"ipv6-disabled", api.Errorf(api.FailedPrecondition,
 			"IPv6 is disabled on this host: set the sysctl net.ipv6.conf.all.disable_ipv6 to 0, or remove the IPv6 range %s",
-			prefix6)}
+			prefix6).WithReason("ipv6-disabled", nil)}
 	}
 	if overlap != nil {
 		return refusal{"pool-overlap", overlap}

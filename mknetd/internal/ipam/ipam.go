@@ -164,7 +164,8 @@ func (a *Addresses) find(pool string, want netip.Addr, prefer Preference) (netip
 	}
 	found := cmp.Or(oldest, last)
 	if !found.IsValid() {
-		return want, api.Retryablef(api.ResourceExhausted, "%s is exhausted: all %d addresses are in use (delete endpoints or configure a larger pool)", p, p.Slots())
+		return want, api.Retryablef(api.ResourceExhausted, "%s is exhausted: all %d addresses are in use (delete endpoints or configure a larger pool)", p, p.Slots()).
+			WithReason("pool-exhausted", nil)
 	}
 	return found, nil
 }
