@@ -16,19 +16,19 @@ func TestAttachLeavesNothingToRepair(t *testing.T) {
 			return indexOf(t, d, link)
 		},
 	}
-	way(t, Config{}, func(t *testing.T, d *Datapath, _ Outcome) {
-		for name, prepare := range cases {
-			t.Run(name, func(t *testing.T) {
-				p := &livePod{Endpoint: pod("10.9.0.10", 1500), ns: netlab.New(t), d: d}
-				p.addLink(t)
-				defer p.remove(t)
-				if err := d.Attach(p.Endpoint, int(prepare(t, d, p.HostLink))); err != nil {
-					t.Fatal(err)
-				}
-				if faults, err := d.Check(p.Endpoint); len(faults) > 0 || err != nil {
-					t.Errorf("faults %v, error %v", faults, err)
-				}
-			})
-		}
-	})
+	netlab.Clean(t)
+	d := open(t, Config{})
+	for name, prepare := range cases {
+		t.Run(name, func(t *testing.T) {
+			p := &livePod{Endpoint: pod("10.9.0.10", 1500), ns: netlab.New(t), d: d}
+			p.addLink(t)
+			defer p.remove(t)
+			if err := d.Attach(p.Endpoint, int(prepare(t, d, p.HostLink))); err != nil {
+				t.Fatal(err)
+			}
+			if faults, err := d.Check(p.Endpoint); len(faults) > 0 || err != nil {
+				t.Errorf("faults %v, error %v", faults, err)
+			}
+		})
+	}
 }

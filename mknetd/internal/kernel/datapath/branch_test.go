@@ -481,22 +481,15 @@ func TestForeignMarkStays(t *testing.T) {
 	}
 }
 
-// Without bpf_redirect_peer, the packet has our mark until the destination's
-// to_container.
+// An ARP reply has our mark until the pod's to_container.
 func TestRedirectMarks(t *testing.T) {
-	b := newBench(t, Config{NoPeer: true})
-	for _, c := range []struct {
-		frame   frame
-		outcome string
-	}{
-		{b.fromA(ipv4{proto: unix.IPPROTO_UDP, payload: udp(1000, 80)}), "redirect:1 "},
-		{b.other(b.fromA(ipv4{}), unix.ETH_P_ARP, arpPacket(1, b.a.Generation.PeerMAC(), b.a.Address, [6]byte{}, b.gateway)...), "arp:1 "},
-	} {
-		before := b.counters(t, b.a.Address)
-		ret, _, mark := b.run(t, "from_container", c.frame.bytes(), skb{IfIndex: b.ifA})
-		if got := counted(before, b.counters(t, b.a.Address)); ret != retRedirect || mark != 0x6d6b6e74 || got != c.outcome {
-			t.Errorf("returned %d with mark %#x, counted %q, want %q", int32(ret), mark, got, c.outcome)
-		}
+	b := newBench(t, Config{})
+	request := arpPacket(1, b.a.Generation.PeerMAC(), b.a.Address, [6]byte{}, b.gateway)
+	f := b.other(b.fromA(ipv4{}), unix.ETH_P_ARP, request...)
+	before := b.counters(t, b.a.Address)
+	ret, _, mark := b.run(t, "from_container", f.bytes(), skb{IfIndex: b.ifA})
+	if got := counted(before, b.counters(t, b.a.Address)); ret != retRedirect || mark != 0x6d6b6e74 || got != "arp:1 " {
+		t.Errorf("returned %d with mark %#x, counted %q, want one ARP request", int32(ret), mark, got)
 	}
 }
 

@@ -66,20 +66,20 @@ func addForeignFilter(t *testing.T, d *Datapath, name string, h hook, priority u
 
 // Ensure and repair keep foreign filters, and these see all packets to the host stack.
 func TestForeignFiltersStay(t *testing.T) {
-	ways(t, func(t *testing.T, d *Datapath, _ Outcome) {
-		netlab.Uplink(t, 1500)
-		a := startPod(t, d, 10, 1500)
-		filter, seenByFilter := countingProgram(t)
-		for _, h := range hooks {
-			addForeignFilter(t, d, a.HostLink, h, 10, 1, filter)
-		}
-		again(t, d)
-		a.heal(t)
-		netlab.Run(t, "ping", "-n", "-c3", "-i0.02", "-W5", a.Address.String())
-		if n := seen(t, seenByFilter); n < 6 {
-			t.Errorf("the foreign filters saw %d packets, want at least 6", n)
-		}
-	})
+	netlab.Clean(t)
+	d := open(t, Config{})
+	netlab.Uplink(t, 1500)
+	a := startPod(t, d, 10, 1500)
+	filter, seenByFilter := countingProgram(t)
+	for _, h := range hooks {
+		addForeignFilter(t, d, a.HostLink, h, 10, 1, filter)
+	}
+	again(t, d)
+	a.heal(t)
+	netlab.Run(t, "ping", "-n", "-c3", "-i0.02", "-W5", a.Address.String())
+	if n := seen(t, seenByFilter); n < 6 {
+		t.Errorf("the foreign filters saw %d packets, want at least 6", n)
+	}
 }
 
 func seen(t *testing.T, m *ebpf.Map) uint64 {

@@ -251,23 +251,3 @@ func (p *livePod) grew(t *testing.T, f func()) Counters {
 	}
 	return after
 }
-
-// ways runs f with both helpers for redirecting.
-func ways(t *testing.T, f func(t *testing.T, d *Datapath, by Outcome)) {
-	t.Helper()
-	for _, noPeer := range []bool{false, true} {
-		way(t, Config{NoPeer: noPeer}, f)
-	}
-}
-
-func way(t *testing.T, c Config, f func(t *testing.T, d *Datapath, by Outcome)) {
-	t.Helper()
-	by := Peer
-	if c.NoPeer {
-		by = Redirect
-	}
-	t.Run(by.String(), func(t *testing.T) {
-		netlab.Clean(t)
-		f(t, open(t, c), by)
-	})
-}

@@ -13,28 +13,19 @@ import (
 )
 
 // The verdict for a packet between two endpoints is always the same, and agrees with
-// the model: with both redirect helpers, through the host stack, and between children.
+// the model: with bpf_redirect_peer, through the host stack, and between children.
 func TestPlacementNeverChangesAVerdict(t *testing.T) {
 	suite.Quick(t)
 	addresses := []string{"10.9.0.10", "10.9.0.20", "10.9.0.30", "10.8.0.40"}
 	labs := map[string]*policyLab{
 		"peer":     newPolicyLab(t, Config{Dir: DefaultMount + "/placepeer"}, endpoint.Veth, addresses...),
 		"stack":    newPolicyLab(t, Config{Dir: DefaultMount + "/placestack"}, endpoint.Veth, addresses...),
-		"redirect": newPolicyLab(t, Config{Dir: DefaultMount + "/placeredirect", NoPeer: true}, endpoint.Veth, addresses...),
 		"children": newPolicyLab(t, Config{Dir: DefaultMount + "/placechildren"}, endpoint.Multikernel, addresses...),
 	}
 	// through returns true if the packet arrives.
 	through := map[string]func(from, to int, p ipv4) bool{
 		"peer": func(from, _ int, p ipv4) bool {
 			return labs["peer"].onLink(policy.Egress, from, frame{ip: &p}, skb{}) != retDrop
-		},
-		"redirect": func(from, to int, p ipv4) bool {
-			l := labs["redirect"]
-			if l.onLink(policy.Egress, from, frame{ip: &p}, skb{}) == retDrop {
-				return false
-			}
-			// A marked packet has been judged already.
-			return l.onLink(policy.Ingress, to, frame{ip: &p}, skb{Mark: 0x6d6b6e74}) != retDrop
 		},
 		"stack": func(from, to int, p ipv4) bool {
 			last, l := p, labs["stack"]

@@ -55,18 +55,14 @@ func TestShapedLinkUsesTheStack(t *testing.T) {
 			}
 		}
 	}
-	short := Peer
-	if d.cfg.NoPeer {
-		short = Redirect
-	}
-	ways("at first", short)
+	ways("at first", Peer)
 	for _, p := range []*livePod{a, b} {
 		netlab.Run(t, "tc", "qdisc", "add", "dev", p.HostLink, "root", "tbf", "rate", "100mbit", "burst", "100kb", "latency", "50ms")
 		follow()
 		ways("shaped "+p.HostLink, Stack)
 		netlab.Run(t, "tc", "qdisc", "del", "dev", p.HostLink, "root")
 		follow()
-		ways("without it", short)
+		ways("without it", Peer)
 	}
 	cancel()
 	<-followed

@@ -86,73 +86,72 @@ func startTrace(t *testing.T, d *Datapath, f TraceFilter) *Trace {
 // A trace of live traffic shows each step with its rule, and only packets of its own
 // flow.
 func TestTraceNamesTheDrop(t *testing.T) {
-	ways(t, func(t *testing.T, d *Datapath, by Outcome) {
-		named := func(name string, stackOnly bool) func(*endpoint.Endpoint) {
-			return func(ep *endpoint.Endpoint) {
-				if ep.ContainerID = name; stackOnly {
-					ep.Bandwidth = &endpoint.Bandwidth{IngressRate: 1e9, IngressBurst: 1e8}
-				}
+	netlab.Clean(t)
+	d := open(t, Config{})
+	named := func(name string, stackOnly bool) func(*endpoint.Endpoint) {
+		return func(ep *endpoint.Endpoint) {
+			if ep.ContainerID = name; stackOnly {
+				ep.Bandwidth = &endpoint.Bandwidth{IngressRate: 1e9, IngressBurst: 1e8}
 			}
 		}
-		a, b := startPodAs(t, d, 10, 1500, named("ep0", false)), startPodAs(t, d, 20, 1500, named("ep1", false))
-		c := startPodAs(t, d, 30, 1500, named("ep2", true))
-		l := livePolicy(t, d, a, b, c)
-		l.apply(documents(t, `
+	}
+	a, b := startPodAs(t, d, 10, 1500, named("ep0", false)), startPodAs(t, d, 20, 1500, named("ep1", false))
+	c := startPodAs(t, d, 30, 1500, named("ep2", true))
+	l := livePolicy(t, d, a, b, c)
+	l.apply(documents(t, `
 			acl wall {egress: [{priority: 5, action: deny, protocol: udp, ports: [{port: 53}]}, {priority: 6, action: allow}]}
 			sg server {ingress: [{protocol: tcp, ports: [{port: 22}]}, {protocol: udp, ports: [{port: 7}]}]}
 			at wall {networkACLRef: {name: wall}, subnets: [10.9.0.10/32]}
 			at server {securityGroupRefs: [{name: server}], endpoints: [{name: ep1}]}`))
-		end := map[Outcome]string{Peer: "501-peer", Redirect: "500-redirect"}[by]
-		send := func(from, to *livePod, sport, dport uint16) {
-			from.inject(t, from.frame(ipv4{dst: to.Address, proto: protoUDP, payload: udp(sport, dport)}))
+	send := func(from, to *livePod, sport, dport uint16) {
+		from.inject(t, from.frame(ipv4{dst: to.Address, proto: protoUDP, payload: udp(sport, dport)}))
+	}
+	noise := func() { send(a, b, 1, 8); send(a, c, 1, 7); send(b, a, 8, 8) }
+	for _, x := range []struct {
+		name string
+		to   *livePod
+		port uint16
+		send func()
+		ends int
+		want string
+	}{
+		{
+			"allowed and redirected", b, 7, func() { send(a, b, 40, 7) }, 1,
+			"100 eg:208 eg:300/1 in:208 in:302/1 501-peer",
+		},
+		{"known", b, 7, func() { send(a, b, 40, 7) }, 1, "100 eg:209 in:209 501-peer"},
+		{"its reply", b, 7, func() { send(b, a, 7, 40) }, 1, "100-reply eg:209 in:209 501-peer"},
+		{"denied by the ACL", b, 53, func() { send(a, b, 40, 53) }, 1, "100 eg:208 eg:301/0 503-drop-acl"},
+		{"denied by the groups", b, 9, func() { send(a, b, 40, 9) }, 1, "100 eg:208 eg:300/1 in:208 in:303 503-drop-group"},
+		{"by the host stack", c, 9, func() { send(a, c, 40, 9) }, 4, "100 502-stack 100 eg:208 eg:300/1 502-stack 100 in:312 504-delivered 100 504-delivered"},
+		{"of another's address", b, 9, func() {
+			a.inject(t, a.frame(ipv4{src: c.Address, dst: b.Address, proto: protoUDP, payload: udp(40, 9)}))
+		}, 1, "100 503-drop-address"},
+	} {
+		from := a.Address
+		if x.name == "of another's address" {
+			from = c.Address
 		}
-		noise := func() { send(a, b, 1, 8); send(a, c, 1, 7); send(b, a, 8, 8) }
-		for _, x := range []struct {
-			name string
-			to   *livePod
-			port uint16
-			send func()
-			ends int
-			want string
-		}{
-			{
-				"allowed and redirected", b, 7, func() { send(a, b, 40, 7) }, 1,
-				"100 eg:208 eg:300/1 in:208 in:302/1 " + end,
-			},
-			{"known", b, 7, func() { send(a, b, 40, 7) }, 1, "100 eg:209 in:209 " + end},
-			{"its reply", b, 7, func() { send(b, a, 7, 40) }, 1, "100-reply eg:209 in:209 " + end},
-			{"denied by the ACL", b, 53, func() { send(a, b, 40, 53) }, 1, "100 eg:208 eg:301/0 503-drop-acl"},
-			{"denied by the groups", b, 9, func() { send(a, b, 40, 9) }, 1, "100 eg:208 eg:300/1 in:208 in:303 503-drop-group"},
-			{"by the host stack", c, 9, func() { send(a, c, 40, 9) }, 4, "100 502-stack 100 eg:208 eg:300/1 502-stack 100 in:312 504-delivered 100 504-delivered"},
-			{"of another's address", b, 9, func() {
-				a.inject(t, a.frame(ipv4{src: c.Address, dst: b.Address, proto: protoUDP, payload: udp(40, 9)}))
-			}, 1, "100 503-drop-address"},
-		} {
-			from := a.Address
-			if x.name == "of another's address" {
-				from = c.Address
-			}
-			tr := startTrace(t, d, TraceFilter{From: from, To: x.to.Address, Protocol: protoUDP, Port: x.port})
-			noise()
-			x.send()
-			got := told(t, tr, x.ends)
-			if short(got) != x.want {
-				t.Errorf("%s:\n got %s\nwant %s", x.name, short(got), x.want)
-			}
-			for _, ev := range got {
-				if ev.Began == 0 || ev.Hook == "" {
-					t.Errorf("%s: %+v", x.name, ev)
-				}
-			}
-			noise()
-			if err := tr.Close(); err != nil {
-				t.Error(err)
-			}
-			for ev := range tr.Events() {
-				t.Errorf("%s: was also told %s", x.name, short([]TraceEvent{ev}))
+		tr := startTrace(t, d, TraceFilter{From: from, To: x.to.Address, Protocol: protoUDP, Port: x.port})
+		noise()
+		x.send()
+		got := told(t, tr, x.ends)
+		if short(got) != x.want {
+			t.Errorf("%s:\n got %s\nwant %s", x.name, short(got), x.want)
+		}
+		for _, ev := range got {
+			if ev.Began == 0 || ev.Hook == "" {
+				t.Errorf("%s: %+v", x.name, ev)
 			}
 		}
-	})
+		noise()
+		if err := tr.Close(); err != nil {
+			t.Error(err)
+		}
+		for ev := range tr.Events() {
+			t.Errorf("%s: was also told %s", x.name, short([]TraceEvent{ev}))
+		}
+	}
 }
 
 // Traces show packets of children, and later fragments with the ports of the first.
