@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"testing"
 	"time"
 
 	"mknet/tests/lab/suite"
@@ -63,9 +64,12 @@ func spread(tests []string) int {
 			for test := range queue {
 				start := time.Now()
 				// Its -run is not the user's.
-				out, ok := RunAlone(test, timeout, suite.Variable+"="+suite.Selected())
+				out, cpu, ok := runAlone(test, timeout, suite.Variable+"="+suite.Selected())
 				printing.Lock() // do not mix the output of tests
 				_, _ = os.Stdout.Write(out)
+				if testing.Verbose() {
+					fmt.Printf(suite.CPUFormat, test, cpu.Seconds())
+				}
 				if !ok {
 					status, verdict = 1, "FAIL"
 				}
@@ -94,6 +98,12 @@ var lastLine = regexp.MustCompile(`(^|\n)\x16?(PASS|FAIL)\n$`)
 // RunAlone runs one test of this binary in a new private host, with additional variables.
 // It does so whatever the test's markers say, and returns the output and whether the test passed.
 func RunAlone(test string, timeout time.Duration, env ...string) ([]byte, bool) {
+	text, _, ok := runAlone(test, timeout, env...)
+	return text, ok
+}
+
+// runAlone also returns the CPU time of the test, and of the programs that it has waited for.
+func runAlone(test string, timeout time.Duration, env ...string) (text []byte, cpu time.Duration, ok bool) {
 	own := []string{"-test.run=^" + test + "$", "-test.skip=", "-test.timeout=" + timeout.String(), "-test.testlogfile="}
 	args := slices.Concat(os.Args[1:len(os.Args)-flag.NArg()], own, flag.Args())
 	cmd := privateHost(args)
@@ -102,7 +112,10 @@ func RunAlone(test string, timeout time.Duration, env ...string) ([]byte, bool) 
 	cmd.Stdout, cmd.Stderr = &out, &out
 	cmd.WaitDelay = 10 * time.Second // if the test has left a process
 	err := cmd.Run()
-	text := out.Bytes()
+	if state := cmd.ProcessState; state != nil {
+		cpu = state.UserTime() + state.SystemTime()
+	}
+	text = out.Bytes()
 	if end := lastLine.FindIndex(text); end != nil {
 		text = text[:end[0]]
 	} else if err != nil {
@@ -111,5 +124,5 @@ func RunAlone(test string, timeout time.Duration, env ...string) ([]byte, bool) 
 	if len(text) > 0 {
 		text = append(text, '\n')
 	}
-	return text, err == nil
+	return text, cpu, err == nil
 }

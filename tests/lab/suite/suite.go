@@ -30,6 +30,9 @@ func init() { syscall.Umask(0o022) }
 // Variable is the environment variable that selects tests. Its value is "all", or targets with commas.
 const Variable = "MKNET_SUITE"
 
+// CPUFormat is the line with the CPU time of a test. netlab prints it, and tally reads it.
+const CPUFormat = "netlab: %s took %f s of CPU time\n"
+
 const (
 	usual = "test"
 	every = "all"

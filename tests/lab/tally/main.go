@@ -1,5 +1,5 @@
-// Command tally sums up the output of `go test -json`. It prints a line for each package, the output of each failure,
-// and the number of skipped tests for each reason.
+// Command tally sums up the output of `go test -json`. It prints a line for each package, the tests with the most CPU
+// time, the output of each failure, and the number of skipped tests for each reason.
 //
 // `go test` reports a package as passed even if it has skipped all its tests, and cannot tell a test of another
 // target from one that this machine cannot run. tally gives a tick only for a test that has run.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"os/exec"
 	"regexp"
@@ -79,5 +80,18 @@ func TestPackageFailsOutsideItsTests(t *testing.T) {
 		if success || !strings.Contains(out.String(), "the cause") || !strings.Contains(out.String(), " 1 failed") {
 			t.Errorf("%s: success is %t:\n%s", name, success, &out)
 		}
+	}
+}
+
+func TestDearestTestsComeFirst(t *testing.T) {
+	var events, out bytes.Buffer
+	for n := range dearest + 1 {
+		line := fmt.Sprintf(suite.CPUFormat, fmt.Sprint("Test", n), float64(n))
+		fmt.Fprintf(&events, `{"Action":"output","Package":"mknet/p","Output":%q}`+"\n", line)
+	}
+	events.WriteString(`{"Action":"pass","Package":"mknet/p"}`)
+	sumUp(&events, &out)
+	if !regexp.MustCompile(`(?s)time:\n +20.0 s  p Test20\n.* 1.0 s  p Test1\n\n`).Match(out.Bytes()) {
+		t.Errorf("want the 20 dearest tests in order:\n%s", &out)
 	}
 }

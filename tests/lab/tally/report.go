@@ -22,6 +22,7 @@ type report struct {
 	total    counts
 	skips    map[string]int
 	failures strings.Builder
+	costs    costs
 }
 
 func newReport(out io.Writer) *report {
@@ -37,6 +38,7 @@ func (r *report) add(e event) {
 		fmt.Fprint(r.out, e.Output)
 		return
 	}
+	r.costs.add(e)
 	if r.running[e.Package] == nil {
 		r.running[e.Package] = &packageResults{latest: map[string]*result{}}
 	}
@@ -105,6 +107,7 @@ func (r *report) finish() bool {
 	for _, unfinished := range slices.Sorted(maps.Keys(r.running)) {
 		r.endPackage(event{Action: "fail", Package: unfinished})
 	}
+	r.costs.print(r.out)
 	fmt.Fprintln(r.out, r.failures.String())
 	for _, reason := range slices.Sorted(maps.Keys(r.skips)) {
 		fmt.Fprintf(r.out, "SKIPPED %d: %s\n", r.skips[reason], reason)
