@@ -3,6 +3,7 @@
 #
 # usage: tests/run.sh SUITE[,SUITE] [DIRECTORY... [-- FLAG...]]    default: all directories
 #        SUITE is test, integration, or a target that a test names in suite.Target
+#        SHARD=2/3 takes the second of each three packages, so that three machines can share the work
 . "$(dirname "$0")/lab/rig.sh"
 suite=$1
 shift
@@ -35,6 +36,9 @@ for package in $(go list -e -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPat
 		fi
 	done
 done
+
+shard=${SHARD:-1/1}
+mapfile -t packages < <(printf '%s\n' "${packages[@]}" | sed -n "/./!d; ${shard/\//\~}p")
 
 [ ${#packages[@]} -gt 0 ] || { echo "run.sh: ${directories[*]} has no test of $suite" >&2; exit 2; }
 

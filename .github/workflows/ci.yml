@@ -23,11 +23,16 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [lint, lint-ci, demo, test, integration, race]
+        target: [lint, lint-ci, demo, test, race]
+        include:
+          - {target: integration, shard: 1/3}
+          - {target: integration, shard: 2/3}
+          - {target: integration, shard: 3/3}
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     env:
       TARGET: ${{ matrix.target }}
+      SHARD: ${{ matrix.shard }}
     # The targets install Debian's packages. Tests make namespaces, load eBPF programs and mount
     # overlays. The volumes keep those off the container's own overlay, because Linux limits their depth.
     # Each host of the test cluster needs a cgroup right below the machine's root cgroup.
@@ -49,6 +54,16 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      # Each target compiles other packages, so each has its own cache. A new commit starts from the last one's.
+      - uses: actions/cache@v5
+        with:
+          path: |
+            /go/pkg/mod
+            ~/.cache/go-build
+            ~/.cache/mknet-lint
+            bin/tools/golangci-lint-*
+          key: ${{ matrix.target }}-${{ matrix.shard }}-${{ hashFiles('**/go.sum') }}-${{ github.sha }}
+          restore-keys: ${{ matrix.target }}-${{ matrix.shard }}-${{ hashFiles('**/go.sum') }}-
       - name: Let root use the runner's clone
         run: git config --system --add safe.directory '*'
       # Tests run bwrap as nobody. Ubuntu's restriction also holds in a privileged container.
@@ -104,6 +119,7 @@ jobs:
         target:
           [sweep, crash, fuzz, faults, upgrade, runtimes, callers, clusters,
            vm, twokernel, jobs, kernels, strict, arm64, systemd, package]
+        shard: [1/1]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     env:

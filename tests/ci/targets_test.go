@@ -54,7 +54,8 @@ func TestPagesListEachPartOfTheGate(t *testing.T) {
 func TestWorkflowRunsEachTarget(t *testing.T) {
 	const workflow = ".github/workflows/ci.yml"
 	eachChange := wordsIn(t, ".ci/run", `make --keep-going (.*)`)
-	wantSame(t, "the workflow for a change", wordsIn(t, workflow, `target: \[(.*)\]`), eachChange)
+	sharded := slices.Compact(wordsIn(t, workflow, `\{target: (.*), shard`))
+	wantSame(t, "the workflow for a change", append(wordsIn(t, workflow, `target: \[(.*)\]`), sharded...), eachChange)
 
 	rest := slices.DeleteFunc(partsOfGate(t), func(target string) bool { return slices.Contains(eachChange, target) })
 	wantSame(t, "the weekly workflow", wordsIn(t, workflow, `target:\n([^\]]*)`), rest)
