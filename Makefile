@@ -84,7 +84,7 @@ race: build-tests ## run the core's unit tests with the race detector
 
 ##@ Check a release
 
-release: ## run all tests on one commit, and then make dist
+release: ## run all tests, and then make dist; PARTS=vm picks some
 	@scripts/release.sh
 
 # The other parts of the gate. CONTRIBUTING.md says what each one checks.

@@ -12,7 +12,8 @@ git() { command git -c safe.directory="$(pwd -P)" --no-optional-locks "$@"; }
 
 if [ -e .git ] && head=$(git log -1 --no-show-signature --format=%ct.g%h 2>/dev/null); then
 	commit=$head
-	[ -z "$(git status --porcelain --untracked-files=no)" ] || commit=$commit.dirty
+	# The gate writes its results while it builds the release.
+	[ -z "$(git status --porcelain --untracked-files=no -- ':!tests/gate/passed.txt')" ] || commit=$commit.dirty
 fi
 case $commit in
 [0-9]*) echo "$(cat VERSION)+$commit" ;;

@@ -11,10 +11,13 @@ import (
 // releaseRepository has one commit, and a make that notes its target and the variable ONLY in bin/ran. For the target
 // $AT, that make runs $DO.
 const releaseRepository = `set -e
-mkdir bin scripts; cp "$0"/scripts/{release,host}.sh scripts; echo /bin/ > .gitignore; touch bin/ran
+mkdir -p bin scripts docs tests/{gate,real/systemd,real/kubernetes}; echo /bin/ > .gitignore; touch bin/ran
+cp "$0"/scripts/{release,host,gate-inputs}.sh scripts; cp "$0"/tests/gate/inputs.txt tests/gate
+echo 'play docs/pods.md # and' > tests/real/kubernetes/page.sh; echo '# docs/pods.md' > tests/real/systemd/run.sh
+printf '#!/bin/sh\necho "go${GO:-1}"\n' > bin/go
 printf '#!/bin/sh\n' > scripts/vulncheck.sh
 printf '#!/bin/bash\necho "target $1${ONLY:-}" >> bin/ran; [ "$1" != "$AT" ] || eval "$DO"\n' > bin/make
-chmod +x bin/make scripts/*; PATH=$PWD/bin:$PATH
+chmod +x bin/{go,make} scripts/*; PATH=$PWD/bin:$PATH
 commit() { git add -A; git -c user.name=test -c user.email=test@example.org commit -qm change --allow-empty; }
 export -f commit
 git init -q -b main; commit
@@ -25,8 +28,10 @@ func partsOfGate(t *testing.T) []string {
 	return wordsIn(t, "scripts/release.sh", `(?m)^(?:guests|packages|node|faults|engines)=\((.*)\)`)
 }
 
-func TestReleaseIsBuiltOnlyAfterTheWholeGateOnOneCommit(t *testing.T) {
+func TestReleaseIsBuiltOnlyAfterTheWholeGate(t *testing.T) {
 	const failedOnce = "AT=race DO=false scripts/release.sh || : > bin/ran;"
+	const passedOnce = "scripts/release.sh; : > bin/ran;"
+	const always = "lint lint-ci test dist "
 	gate := strings.Join(partsOfGate(t), " ")
 	for _, c := range []struct {
 		name, before, targets, says string
@@ -37,7 +42,17 @@ func TestReleaseIsBuiltOnlyAfterTheWholeGateOnOneCommit(t *testing.T) {
 		{"a target fails", "AT=race DO=false", gate, "these failed: race", 1},
 		{"the last target fails", "AT=demo DO=false", gate, "these failed: demo", 1},
 		{"a second run", failedOnce, "race dist", "race         passed", 0},
-		{"a second run on another commit", failedOnce + "commit;", gate + " dist", "race         passed", 0},
+		{"a new machine", failedOnce + "commit; rm -r bin/gate;", "race dist", "race         passed", 0},
+		{"results committed meanwhile", "AT=race DO=commit", gate + " dist", "race         passed", 0},
+		{"an unlisted path", passedOnce + "touch new.go; commit;", gate + " dist", "race         passed", 0},
+		{"another Go", passedOnce + "GO=2", gate + " dist", "race         passed", 0},
+		{"the file of one part", passedOnce + "touch tests/real/systemd/a; commit;", always + "systemd", "", 0},
+		{"a page", passedOnce + "touch docs/a.md; commit;", always + "integration", "", 0},
+		{"a played page", passedOnce + "touch docs/pods.md; commit;", always + "integration runtimes clusters", "", 0},
+		{"all anew", passedOnce + "AGAIN=1", gate + " dist", "race         passed", 0},
+		{"a failure anew", passedOnce + "AGAIN=1 AT=race DO=false", gate, "these failed: race", 1},
+		{"a first piece", "PARTS='vm race'", "vm race", "have yet to pass: lint lint-ci", 0},
+		{"the last piece", failedOnce + "PARTS=race", "race dist", "race         passed", 0},
 		{"an edit before the gate", "AT=build-gate DO='touch new.go'", "", "differ from the commit", 1},
 	} {
 		out, status := run(t, releaseRepository+c.before+" scripts/release.sh")
@@ -54,11 +69,18 @@ func TestReleaseIsBuiltOnlyAfterTheWholeGateOnOneCommit(t *testing.T) {
 }
 
 func TestReleaseRefusesChangedFiles(t *testing.T) {
-	for _, before := range []string{"touch new.go;", "AT=test DO='echo >> .gitignore'", "AT=package DO=commit"} {
+	for _, before := range []string{"touch new.go;", "AT=test DO='echo >> .gitignore'", "AT=package DO='touch a; commit'"} {
 		out, status := run(t, releaseRepository+before+" scripts/release.sh")
 		if status != 1 || strings.Contains(out, "target dist") || !strings.Contains(out, "differ from the commit") {
 			t.Errorf("%s: status %d, want a refusal\n%s", before, status, out)
 		}
+	}
+}
+
+func TestReleaseRefusesAnUnknownPart(t *testing.T) {
+	out, status := run(t, releaseRepository+"PARTS='vm v.' scripts/release.sh")
+	if status != 1 || strings.Contains(out, "target ") || !strings.Contains(out, `PARTS has "v."`) {
+		t.Errorf("status %d, want a refusal\n%s", status, out)
 	}
 }
 
