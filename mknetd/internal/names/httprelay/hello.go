@@ -30,7 +30,7 @@ func isRetry(reply []byte) bool {
 	return [sha256.Size]byte(reply[retryAt:]) == sha256.Sum256([]byte("HelloRetryRequest"))
 }
 
-// passTLS is passRest for a tunnel under a tls rule. After a HelloRetryRequest it checks the second hello too.
+// passTLS is passRest for a tunnel under a tls rule. After a HelloRetryRequest it checks the second SNI too.
 func (c *connection) passTLS() error {
 	if err := c.passHello(); err != nil {
 		return unlessEOF(err)
@@ -58,6 +58,7 @@ func recordBytes(header []byte) int64 {
 	return recordHeaderBytes + int64(binary.BigEndian.Uint16(header[3:]))
 }
 
+// passHello forwards a ClientHello if the policy allows its SNI.
 func (c *connection) passHello() error {
 	records, isWhole, err := readHandshake(c.in)
 	if err != nil {
@@ -102,7 +103,7 @@ func readHandshake(in *bufio.Reader) (records []byte, isWhole bool, _ error) {
 	return records, false, nil
 }
 
-// replay lets crypto/tls read a hello. It takes no reply.
+// replay lets crypto/tls read a ClientHello. It refuses writes.
 type replay struct {
 	net.Conn
 	records io.Reader
@@ -111,36 +112,38 @@ type replay struct {
 func (r replay) Read(p []byte) (int, error) { return r.records.Read(p) }
 func (replay) Write([]byte) (int, error)    { return 0, io.ErrClosedPipe }
 
-// siteOf returns the name in a hello. target is that of the CONNECT.
+// siteOf returns the SNI of a ClientHello. target is the name in the CONNECT.
 func siteOf(records []byte, target string) (string, flowring.Hello) {
-	text, isHello := serverName(records)
-	name := nameIn(text)
+	sni, isClientHello := parseSNI(records)
+	name := nameIn(sni)
 	switch {
-	case !isHello && hasFinalDot(records, target):
+	case !isClientHello && sniHasTrailingDot(records, target):
 		return target, 0
-	case !isHello:
+	case !isClientHello:
 		return "", flowring.HelloNotTLS
-	case name == "" || strings.Contains(text, ":"):
+	case name == "" || strings.Contains(sni, ":"):
 		return name, flowring.HelloNoName
 	}
 	return name, 0
 }
 
-// hasFinalDot reports whether a hello has this name with a final dot, which crypto/tls refuses. So that reads a copy
-// with another last byte. If the name could come from elsewhere in the copy, the changed byte might be a length.
-func hasFinalDot(records []byte, name string) bool {
-	standIn := []byte(name + "!")
-	text, _ := serverName(bytes.Replace(records, []byte(name+"."), standIn, 1))
+// sniHasTrailingDot reports whether the SNI of a ClientHello is this name with a trailing dot. crypto/tls rejects
+// such an SNI, so it replaces the dot and parses again. The replaced byte could be a length field instead, so the
+// patched name must occur nowhere else, and no record header may split another copy of it.
+func sniHasTrailingDot(records []byte, name string) bool {
+	patched := []byte(name + "!")
+	sni, _ := parseSNI(bytes.Replace(records, []byte(name+"."), patched, 1))
 	isOneRecord := recordBytes(records) == int64(len(records))
-	return name != "" && text == string(standIn) && isOneRecord && !bytes.Contains(records, standIn)
+	return name != "" && sni == string(patched) && isOneRecord && !bytes.Contains(records, patched)
 }
 
-func serverName(records []byte) (name string, isHello bool) {
+// parseSNI lets crypto/tls parse a ClientHello. The SNI is empty if the client has sent none.
+func parseSNI(records []byte) (sni string, isClientHello bool) {
 	config := &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		name = hello.ServerName
-		isHello = true
+		sni = hello.ServerName
+		isClientHello = true
 		return nil, io.EOF
 	}}
 	_ = tls.Server(replay{records: bytes.NewReader(records)}, config).Handshake() // it ends with the error above
-	return name, isHello
+	return sni, isClientHello
 }
