@@ -73,12 +73,10 @@ func addPodmanFlags(ctx context.Context, all []*wanted.Member) {
 	}
 }
 
-// signsOfAbsence are in the errors of dockerd before and after it has seen the driver, and in mknet's own.
-var signsOfAbsence = []string{
-	`plugin "mknet" not found`, "could not resolve driver mknet",
-	calls.Socket, calls.NoAnswer, calls.CutOff,
-}
+// signsOfAbsence are dockerd's errors before and after it has seen the driver, our socket, and our error code.
+var signsOfAbsence = []string{`plugin "mknet" not found`, "could not resolve driver mknet", calls.Socket, calls.Away}
 
+// missedMknetd reads State.Error, a message of dockerd or podman. Neither has a code for it.
 func missedMknetd(c calls.Inspected) bool {
 	inError := func(sign string) bool { return strings.Contains(c.State.Error, sign) }
 	return !c.State.Running && slices.ContainsFunc(signsOfAbsence, inError)

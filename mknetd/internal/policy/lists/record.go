@@ -201,7 +201,7 @@ func decodeStrictly(text endpoint.List, into *requested) error {
 	decoder.DisallowUnknownFields()
 	err := decoder.Decode(into)
 	if key, isUnknown := strings.CutPrefix(fmt.Sprint(err), "json: unknown field "); isUnknown {
-		// A client takes the decoder's words for a sign of an older mknetd.
+		// These are the words of encoding/json, which has no error type for an unknown key.
 		return fmt.Errorf(`has no key %s: want "entries", "mode", "published" or "bandwidth", `+
 			`and write a denial as "!NAME"`, key)
 	}

@@ -94,8 +94,6 @@ func (l listener) Accept() (net.Conn, error) {
 	return net.FileConn(file)
 }
 
-// These are in the errors of an engine that has missed mknetd.
-const (
-	NoAnswer = "mknetd does not answer"
-	CutOff   = "mknetd was killed during this call"
-)
+// Away is the code in the error of a call that has missed mknetd. An engine stores only the text of such an error,
+// so the code is part of that text.
+const Away = "MKNETD_AWAY"

@@ -84,7 +84,7 @@ func (s *Protocol) unlessCutOff(answer dockerAnswer) dockerAnswer {
 			return answer(withDockerdAwake(ctx), c)
 		}
 		s.Members.Doubt() // the call may have removed any of them, so Follow must ask
-		return nil, errors.New(calls.CutOff + ", and dockerd cannot repeat it: run the command again")
+		return nil, errors.New(calls.Away + ": mknetd was killed during this call, and dockerd cannot repeat it: run the command again")
 	}
 }
 

@@ -105,7 +105,7 @@ func forward(verb, netns string, in io.Reader) (json.RawMessage, error) {
 		case verb == "Teardown":
 			return nil, deferTeardown(input)
 		case time.Now().After(deadline):
-			return nil, fmt.Errorf("%s (ask: mknetd doctor): %w", calls.NoAnswer, err)
+			return nil, fmt.Errorf("%s: mknetd does not answer (ask: mknetd doctor): %w", calls.Away, err)
 		}
 	}
 }
