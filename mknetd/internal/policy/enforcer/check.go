@@ -13,6 +13,8 @@ import (
 type Status struct {
 	Err    error    // the last call's error; nil: all is written
 	Closed []string // rules that exceed a limit, one line each
+	// Documents has the documents of those rules, as "Kind/name", for each line.
+	Documents map[string][]string
 }
 
 // Status returns the state after the last call. It returns false if another call is
@@ -22,7 +24,7 @@ func (e *Enforcer) Status() (Status, bool) {
 		return Status{}, false
 	}
 	defer e.mu.Unlock()
-	s := Status{Err: e.err}
+	s := Status{Err: e.err, Documents: map[string][]string{}}
 	wanted := map[*table]bool{}
 	for _, p := range e.points {
 		p.tables.note(wanted)
@@ -40,7 +42,9 @@ func (e *Enforcer) Status() (Status, bool) {
 			}
 		}
 		for _, over := range t.over {
-			s.Closed = append(s.Closed, fmt.Sprintf("%s %s is closed: it %s", strings.Join(documents, " and "), t.rules.Direction, over))
+			line := fmt.Sprintf("%s %s is closed: it %s", strings.Join(documents, " and "), t.rules.Direction, over)
+			s.Closed = append(s.Closed, line)
+			s.Documents[line] = documents
 		}
 	}
 	slices.Sort(s.Closed)

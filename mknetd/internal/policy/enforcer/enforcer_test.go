@@ -340,7 +340,9 @@ func TestOverLimit(t *testing.T) {
 	f, e := open(t, s)
 	check(t, f, world(s, s))
 	want := []string{"SecurityGroup/big and SecurityGroup/more ingress is closed: it has 1200 rules, at most 1024 fit"}
-	if got, _ := e.Status(); !slices.Equal(got.Closed, want) {
+	if got, _ := e.Status(); !slices.Equal(got.Documents[want[0]], []string{"SecurityGroup/big", "SecurityGroup/more"}) {
+		t.Errorf("the closed rules have the documents %v", got.Documents)
+	} else if !slices.Equal(got.Closed, want) {
 		t.Errorf("status: got %q, want %q", got, want)
 	}
 }
