@@ -30,7 +30,10 @@ var (
 const AsRoot = "run it as root"
 
 // Error says what is missing, and how to get it.
-type Error struct{ What, Cure string }
+type Error struct {
+	What, Cure string
+	NeedsRoot  bool // the caller is an ordinary user, and sudo would help
+}
 
 func (e *Error) Error() string { return e.What + "\n  -> " + e.Cure }
 
@@ -52,7 +55,7 @@ func Check(needed ...Capability) error {
 	}
 	names := strings.Join(missing, " and ")
 	if os.Geteuid() != 0 {
-		return &Error{What: "this needs " + names, Cure: AsRoot}
+		return &Error{What: "this needs " + names, Cure: AsRoot, NeedsRoot: true}
 	}
 	return &Error{
 		What: "root lacks " + names + " here, as in a container without privileges",

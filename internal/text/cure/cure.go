@@ -4,6 +4,7 @@ package cure
 import (
 	"errors"
 	"os"
+	"strings"
 
 	"mknet/internal/linux/capability"
 	"mknet/spec/client"
@@ -109,4 +110,13 @@ func logCommand(suffix string) string {
 		return kubectl + "logs -l app=mknet" + suffix + " --prefix"
 	}
 	return AsRoot("journalctl -u mknetd" + suffix)
+}
+
+// Arrow stands between an error and its hint. It is part of the layout, so no wording changes it.
+const Arrow = "\n  -> "
+
+// Split separates the text of an error from its hints. The second result is empty if it has none.
+func Split(text string) (problem, hint string) {
+	problem, hint, _ = strings.Cut(text, Arrow)
+	return problem, hint
 }

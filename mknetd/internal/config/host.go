@@ -32,10 +32,10 @@ func (c Config) CheckHost(checkKubeconfig func(path string) error) error {
 		}
 	}
 	if _, err := c.SocketGID(); err != nil {
-		f = append(f, err.Error())
+		f = append(f, fault{text: err.Error()})
 	}
 	if _, err := c.TCP.LoadTLS(); err != nil {
-		f = append(f, err.Error())
+		f = append(f, fault{text: err.Error()})
 	}
 	note("socket", cmp.Or(checkSocket(c.Socket), checkMount(filepath.Dir(c.Socket))))
 	note("stateDir", cmp.Or(checkStateDir(c.StateDir), checkMount(c.StateDir)))
@@ -50,7 +50,7 @@ func (c Config) CheckHost(checkKubeconfig func(path string) error) error {
 		note("kubernetes.kubeconfig", checkKubeconfig(c.Kubernetes.Kubeconfig))
 	}
 	if len(f) > 0 {
-		return &Error{Faults: f}
+		return f.errorOf("")
 	}
 	return nil
 }

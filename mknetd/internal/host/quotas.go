@@ -55,7 +55,8 @@ func (s *Shared) quotaCauses() (causes []api.HealthCause) {
 		for _, r := range status.Restrictions {
 			if r.Endpoint == ep.Address {
 				text := fmt.Sprintf("%s (%s) %s", ep.PodName(), ep.Address, describeRestriction(r))
-				causes = append(causes, api.HealthCause{Code: "connection-share", Mode: ep.Mode, Message: text})
+				args := endpoint.Args{"generation": ep.Generation.String()}
+				causes = append(causes, api.HealthCause{Code: "connection-share", Args: args, Mode: ep.Mode, Message: text})
 			}
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"mknet/mknetd/internal/kernel/datapath/flowring"
 	"mknet/mknetd/internal/metrics"
 	"mknet/spec/api"
+	"mknet/spec/endpoint"
 )
 
 // Report adds the problems of policy and data path to the host's health. It does not wait for
@@ -47,7 +48,8 @@ func (m *Manager) Report(h *api.Health) {
 			if slices.Contains(c.Limited, ep.Address) {
 				text := fmt.Sprintf("%s (%s) has too many connections for its policy. Replies to new or idle ones may be dropped",
 					ep.PodName(), ep.Address)
-				add(true, api.HealthCause{Code: "flow-limit", Mode: ep.Mode, Message: text})
+				args := endpoint.Args{"generation": ep.Generation.String()}
+				add(true, api.HealthCause{Code: "flow-limit", Args: args, Mode: ep.Mode, Message: text})
 			}
 		}
 	}

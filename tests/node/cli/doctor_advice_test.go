@@ -133,7 +133,7 @@ func TestAdviceRestartsWithoutSystemd(t *testing.T) {
 	n.StartNames(t)
 	for _, c := range []struct{ key, value, before string }{
 		{"hostAccess", "allow", "restart mknetd: "},
-		{"privateRanges", "[203.0.113.0/24]", "reload the resolver: "},
+		{"privateRanges", "[203.0.113.0/24]", "reload the DNS proxy: "},
 	} {
 		netlab.Shell(t, `echo "$0: $1" >> $2`, c.key, c.value, n.Config)
 		shell := exec.Command("sh", "-c", advised(t, n, "restart", c.key, c.before)+"\ntrap 'kill $!; wait' TERM; wait")

@@ -144,5 +144,5 @@ func TestTraceAsksTheResolverNow(t *testing.T) {
 		t.Fatal(err)
 	}
 	traced{"resolved before the resolver ended", []string{"box", "ok.test:80"}, 1, []string{"DROPPED: DNS ok.test", "the resolver does not run"}}.run(t, n)
-	n.DoctorNames(t, "the resolver does not run")
+	n.DoctorNames(t, "the DNS proxy does not run")
 }

@@ -33,7 +33,7 @@ func TestWithoutResolverNothingOpens(t *testing.T) {
 		t.Errorf("DNS over TCP: %v, want a drop", err)
 	}
 	b.isRefused(80, "203.0.113.1")
-	l.DoctorNames(t, "the resolver does not run", b.Name, "mknetd names")
+	l.DoctorNames(t, "the DNS proxy does not run", b.Name, "mknetd names")
 
 	l.resolver = l.StartNamesAsUnit(t)
 	b.resolves("site.test")

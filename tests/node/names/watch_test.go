@@ -56,7 +56,7 @@ func TestMonitoringSeesTheResolver(t *testing.T) {
 	l.exports(t, counts...)
 	l.resolver.Kill()
 	l.exports(t, "up_bool 0", "endpoints 1")
-	l.DoctorNames(t, "the resolver does not run")
+	l.DoctorNames(t, "the DNS proxy does not run")
 }
 
 // The map names_servers decides about the queries of pods with a ClusterNetworkPolicy.
@@ -74,7 +74,7 @@ func TestStoppedResolverLeavesNoRedirect(t *testing.T) {
 		waitForEntries(t, "names_servers", 1)
 		end()
 		waitForEntries(t, "names_servers", 0)
-		l.DoctorNames(t, "the resolver does not run")
+		l.DoctorNames(t, "the DNS proxy does not run")
 		staysSilent(t, b.dial("udp", server), "leak.test", askServer(t, server))
 		b.isRefused(80, "203.0.113.1")
 	}

@@ -16,7 +16,7 @@ func TestDoctorNamesEachOldProgram(t *testing.T) {
 	old := s.StartNames(t)
 	s.Daemon = s.today.Daemon
 	netlab.Contains(t, strings.Join(s.Doctor(t, "releases"), "\n"),
-		"the running mknetd has", "restart mknetd", "reload the resolver", s.Programs.CNI)
+		"the running mknetd has", "restart mknetd", "reload the DNS proxy", s.Programs.CNI)
 	t.Run("installed shim and agent", func(t *testing.T) {
 		t.Setenv("PATH", filepath.Dir(s.Programs.Shim)+":"+os.Getenv("PATH"))
 		netlab.Contains(t, strings.Join(s.Doctor(t, "releases"), "\n"), s.Programs.Shim, s.Programs.Agent)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
-	"strings"
 	"sync"
 	"time"
 
@@ -22,88 +21,113 @@ import (
 const patience = time.Minute
 
 // childProblem is a reason why a child has no network, with the next step.
-type childProblem struct{ what, do string }
+type childProblem struct {
+	reason   endpoint.Reason
+	command  int // that follows the next step
+	what, do string
+}
 
-// deleteIt ends the next step of a problem that `mknetd delete` solves.
-const deleteIt = "delete its endpoint"
+const (
+	showIt   = iota // the endpoint, with the shim's last report
+	deleteIt        // the endpoint
+	killIt          // the shim
+)
 
 // Problems of a child with mk-shim, or with a runtime that embeds the shim.
 var (
 	childRebooted = childProblem{
+		"rebooted", deleteIt,
 		"a child kernel has rebooted, so it has no network",
-		"boot it with a new token and a new sandbox generation; mknetd child run does that by itself. Or stop the child and " + deleteIt,
+		"boot it with a new token and a new sandbox generation; mknetd child run does that by itself. Or stop the child and delete its endpoint",
 	}
 	commandExited = childProblem{
+		"exited", deleteIt,
 		"the command of a child kernel has exited, so its shim has ended",
-		"boot it with a new token and a new sandbox generation, or stop the child and " + deleteIt,
+		"boot it with a new token and a new sandbox generation, or stop the child and delete its endpoint",
 	}
 	agentStopped = childProblem{
+		"agent-stopped", deleteIt,
 		"a child kernel does not answer mk-shim, because its mk-agent was stopped",
-		"start mk-agent in the child again; if the child has shut down, end its shim and " + deleteIt,
+		"start mk-agent in the child again; if the child has shut down, end its shim and delete its endpoint",
 	}
 	linkBroken = childProblem{
+		"link-failed", showIt,
 		"mk-agent cannot configure the link of a child kernel",
 		"correct that in the child; the network then comes back by itself",
 	}
 	otherCause = childProblem{
+		"offline", showIt,
 		"the shim reports that a child kernel has no network",
 		"see the runtime's log",
 	}
 	shimFailed = childProblem{
+		"shim-failed", deleteIt,
 		"mk-shim has ended with an error, so a child kernel has no network",
-		"correct that, and have the runtime start the shim again. Or stop the child and " + deleteIt,
+		"correct that, and have the runtime start the shim again. Or stop the child and delete its endpoint",
 	}
 	shimDead = childProblem{
+		"shim-dead", deleteIt,
 		"mk-shim has ended, so a child kernel has no network",
 		"start the runtime if it has crashed, and have it start mk-shim again; " +
 			"if that ends with code 14, this kernel lacks the multikernel vsock transport. " +
-			"Or stop the child and " + deleteIt,
+			"Or stop the child and delete its endpoint",
 	}
 	shimHangs = childProblem{
+		"shim-hangs", killIt,
 		"mk-shim does not answer",
 		"kill it, and have the runtime start it again",
 	}
 	embedderDead = childProblem{
+		"embedder-dead", deleteIt,
 		"a runtime or the shim inside it has ended, so a child kernel has no network",
-		"have the runtime start its shim again, or stop the child and " + deleteIt,
+		"have the runtime start its shim again, or stop the child and delete its endpoint",
 	}
 	embedderHangs = childProblem{
+		"embedder-hangs", showIt,
 		"the shim inside a runtime does not answer",
 		"see the runtime's log, and whether it is paused; its process may carry other children too",
 	}
 	agentSilent = childProblem{
+		"agent-silent", showIt,
 		"a child kernel does not answer mk-shim",
 		"see whether the child and mk-agent in it run",
 	}
 	notAttached = childProblem{
+		"not-attached", showIt,
 		"mk-shim has not attached to its endpoint",
 		"see mk-shim's log",
 	}
 	binderDead = childProblem{
+		"binder-dead", deleteIt,
 		"the program that bound a child kernel has ended, and no shim has attached",
-		"start a shim for the same sandbox and generation. For another one, UNBIND first, or " + deleteIt,
+		"start a shim for the same sandbox ID and sandbox generation. For another one, UNBIND first, or delete its endpoint",
 	}
 	notBound = childProblem{
+		"not-bound", deleteIt,
 		"no child kernel uses its endpoint",
-		"have the runtime start the child and mk-shim. If the child has ended, " + deleteIt,
+		"have the runtime start the child and mk-shim. If the child has ended, delete its endpoint",
 	}
 	ordinaryContainer = childProblem{
+		"ordinary-container", deleteIt,
 		"a container got a network for child kernels, and no child uses it",
-		`for ordinary containers set "mode": "veth". If the container has ended, ` + deleteIt,
+		`for ordinary containers set "mode": "veth". If the container has ended, delete its endpoint`,
 	}
 )
 
 // Problems of a child whose runtime speaks the line protocol.
 var (
 	runtimeDead = childProblem{
+		"runtime-dead", deleteIt,
 		"a runtime has ended without RELEASE, so a child kernel has no network",
-		"delete the container, or " + deleteIt,
+		"delete the container, or delete its endpoint",
 	}
 	runtimeStopped = childProblem{
+		"runtime-stopped", showIt,
 		"a runtime has stopped carrying the packets of a child kernel",
 		"see the runtime's log, and start the container again",
 	}
 	runtimeUnanswered = childProblem{
+		"runtime-unanswered", showIt,
 		"a child kernel does not answer its runtime",
 		"see whether the child runs",
 	}
@@ -153,7 +177,9 @@ func checkChildren(ctx context.Context, n *Input) (found []Finding) {
 		if reason := statuses[first].Offline.Text; reason != "" {
 			what += ": " + quote.Line(reason)
 		}
-		found = append(found, Finding{What: what, Do: n.childAdvice(problem, ep)})
+		f := finding(problem.reason, what, n.childAdvice(problem, ep))
+		f.Args = about(ep.Generation, len(affected[problem]))
+		found = append(found, f)
 	}
 	return found
 }
@@ -176,10 +202,10 @@ func (n *Input) namespacesInUse() map[namespaceFile]bool {
 // childAdvice adds a command to the problem's next step.
 func (n *Input) childAdvice(problem *childProblem, first endpoint.Endpoint) string {
 	do := fmt.Sprintf("%s (network %s)", problem.do, first.Network)
-	switch {
-	case strings.HasSuffix(problem.do, deleteIt):
+	switch problem.command {
+	case deleteIt:
 		return do + ": " + n.deleteCommand(first)
-	case problem == &shimHangs:
+	case killIt:
 		return do + ": " + cure.AsRoot(fmt.Sprintf("kill -KILL %d", first.Binding.Shim.PID))
 	}
 	return do + ". For the shim's last report: " + n.showCommand(first.Generation)

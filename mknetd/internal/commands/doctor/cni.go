@@ -20,6 +20,7 @@ import (
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/kernel/tc"
 	"mknet/spec/api"
+	"mknet/spec/endpoint"
 )
 
 // network is a file in the CNI folder.
@@ -69,10 +70,9 @@ func checkCNI(ctx context.Context, n *Input) (found []Finding) {
 			err = json.Unmarshal(text, &w.Plugins[0])
 		}
 		if err != nil {
-			found = append(found, Finding{
-				What: fmt.Sprintf("runtimes cannot use %s: %v", file, err),
-				Do:   "remove or correct it: " + cure.Edit(file),
-			})
+			found = append(found, inFile(file, finding("bad-file",
+				fmt.Sprintf("runtimes cannot use %s: %v", file, err),
+				"remove or correct it: "+cure.Edit(file)))...)
 			continue
 		}
 		if first == nil {
@@ -82,13 +82,20 @@ func checkCNI(ctx context.Context, n *Input) (found []Finding) {
 			continue
 		}
 		if !first.ours() {
-			found = append(found, Finding{
-				What: fmt.Sprintf("containers get network %s of %s: it sorts before %s", first.Name, first.file, file),
-				Do: "name the network when you start a container, or turn the other one off: " +
-					cure.AsRoot(cure.Line([]string{"mv", "-n", "--", first.file, first.file + ".off"})),
-			})
+			found = append(found, finding("other-network-first",
+				fmt.Sprintf("containers get network %s of %s: it sorts before %s", first.Name, first.file, file),
+				"name the network when you start a container, or turn the other one off: "+
+					cure.AsRoot(cure.Line([]string{"mv", "-n", "--", first.file, first.file + ".off"}))))
 		}
-		found = append(found, n.plugins(ctx, w)...)
+		found = append(found, inFile(file, n.plugins(ctx, w)...)...)
+	}
+	return found
+}
+
+// inFile gives findings the argument file.
+func inFile(file string, found ...Finding) []Finding {
+	for i := range found {
+		found[i].Args = endpoint.Args{"file": file}
 	}
 	return found
 }
@@ -100,16 +107,14 @@ func (n *Input) plugins(ctx context.Context, w network) (found []Finding) {
 	}
 	for i, p := range w.Plugins {
 		if config.IsOurPlugin(p.Type) && i > 0 {
-			found = append(found, Finding{
-				What: "mk-cni must be the first plugin of " + w.file,
-				Do:   "move it before " + w.Plugins[0].Type + ": " + cure.Edit(w.file),
-			})
+			found = append(found, finding("not-first-plugin",
+				"mk-cni must be the first plugin of "+w.file,
+				"move it before "+w.Plugins[0].Type+": "+cure.Edit(w.file)))
 		}
 		if config.IsOurPlugin(p.Type) && p.Socket != "" && p.Socket != n.Config.Socket {
-			found = append(found, Finding{
-				What: fmt.Sprintf("mk-cni of %s asks %s, and mknetd listens on %s", w.file, p.Socket, n.Config.Socket),
-				Do:   "set the same \"socket\" in both: " + cure.Edit(w.file),
-			})
+			found = append(found, finding("other-socket",
+				fmt.Sprintf("mk-cni of %s asks %s, and mknetd listens on %s", w.file, p.Socket, n.Config.Socket),
+				"set the same \"socket\" in both: "+cure.Edit(w.file)))
 		}
 		found = append(found, n.settings(ctx, w, p)...)
 		for _, name := range []string{p.Type, p.IPAM.Type} {
@@ -118,16 +123,14 @@ func (n *Input) plugins(ctx context.Context, w network) (found []Finding) {
 			}
 			path, lacking := n.installed(name)
 			if lacking != "" {
-				found = append(found, Finding{
-					What: fmt.Sprintf("a runtime that takes its plugins from %s does not find %s, which %s uses", lacking, name, w.file),
-					Do:   cure.AsRoot(fmt.Sprintf("ln -s %s %s/", quote.Word(path), quote.Word(lacking))),
-				})
+				found = append(found, finding("plugin-elsewhere",
+					fmt.Sprintf("a runtime that takes its plugins from %s does not find %s, which %s uses", lacking, name, w.file),
+					cure.AsRoot(fmt.Sprintf("ln -s %s %s/", quote.Word(path), quote.Word(lacking)))))
 			}
 			if path == "" {
-				found = append(found, Finding{
-					What: fmt.Sprintf("plugin %s of %s is not in %s", name, w.file, strings.Join(n.CNIBinDirs, ", ")),
-					Do:   installAdvice(name),
-				})
+				found = append(found, finding("no-plugin",
+					fmt.Sprintf("plugin %s of %s is not in %s", name, w.file, strings.Join(n.CNIBinDirs, ", ")),
+					installAdvice(name)))
 				continue
 			}
 			speaks := versions(ctx, path)
@@ -135,10 +138,9 @@ func (n *Input) plugins(ctx context.Context, w network) (found []Finding) {
 				n.cannotRun("plugin "+path+" does not tell its CNI versions", "install it again")
 			}
 			if speaks != nil && version != "" && !slices.Contains(speaks, version) {
-				found = append(found, Finding{
-					What: fmt.Sprintf("plugin %s does not speak CNI %s, which %s lists", path, version, w.file),
-					Do:   fmt.Sprintf("install a newer %s, or take %s out of the file: %s", name, version, cure.Edit(w.file)),
-				})
+				found = append(found, finding("cni-version",
+					fmt.Sprintf("plugin %s does not speak CNI %s, which %s lists", path, version, w.file),
+					fmt.Sprintf("install a newer %s, or take %s out of the file: %s", name, version, cure.Edit(w.file))))
 			}
 		}
 	}
@@ -159,10 +161,10 @@ func (n *Input) settings(ctx context.Context, w network, p plugin) []Finding {
 		what := "a container with an egress limit does not start: the plugin bandwidth of " + w.file + " needs the place of mknet's eBPF programs"
 		replace := `remove that plugin, and give mk-cni "capabilities": {"bandwidth": true}: ` + cure.Edit(w.file)
 		if !tc.HasTCX() {
-			return one(what+", and this kernel has no tcx", replace)
+			return oneFor("no-tcx", what+", and this kernel has no tcx", replace)
 		}
 		if !n.Config.UsesTCX(w.Name) {
-			return one(what, "set tcx: always in "+n.ConfigAt+" and restart mknetd. Or "+replace)
+			return oneFor("tcx-off", what, "set tcx: always in "+n.ConfigAt+" and restart mknetd. Or "+replace)
 		}
 	}
 	if !config.IsOurPlugin(p.Type) {
@@ -175,10 +177,9 @@ func (n *Input) settings(ctx context.Context, w network, p plugin) []Finding {
 	conf, err := n.client.Config(ctx)
 	n.noteError(err, n.runAllChecks())
 	if err == nil && !slices.ContainsFunc(conf.Pools, func(have api.Pool) bool { return have.Name == p.Pool }) {
-		found = append(found, Finding{
-			What: fmt.Sprintf("mknetd has no pool %q, which %s asks for", p.Pool, w.file),
-			Do:   "correct the name, or add the pool to " + n.ConfigAt + " and " + restartDaemon(),
-		})
+		found = append(found, finding("no-pool",
+			fmt.Sprintf("mknetd has no pool %q, which %s asks for", p.Pool, w.file),
+			"correct the name, or add the pool to "+n.ConfigAt+" and "+restartDaemon()))
 	}
 	return found
 }

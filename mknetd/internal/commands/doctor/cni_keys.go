@@ -15,7 +15,7 @@ import (
 func (n *Input) BadCNIKeys() (found []Finding) {
 	for _, file := range n.cniFiles() {
 		text, _ := os.ReadFile(file) // no runtime can use such a file
-		found = append(found, badKeys(file, text)...)
+		found = append(found, inFile(file, badKeys(file, text)...)...)
 	}
 	return found
 }
@@ -35,21 +35,19 @@ func (n *Input) cniFiles() (files []string) {
 func badKeys(file string, text []byte) (found []Finding) {
 	lost := config.CheckListPolicy(text)
 	if lost != nil {
-		found = one(file+" "+lost.Error(), "correct it, and start its containers again: "+cure.Edit(file))
+		found = oneFor("lost-policy", file+" "+lost.Error(), "correct it, and start its containers again: "+cure.Edit(file))
 	}
 	for _, entry := range ourEntries(text) {
 		refused, ignored := cniconfig.Review(entry)
 		if len(refused) > 0 {
-			found = append(found, Finding{
-				What: fmt.Sprintf("mk-cni refuses each ADD with %s: %s", file, strings.Join(refused, "; ")),
-				Do:   "correct the file: " + cure.Edit(file),
-			})
+			found = append(found, finding("refused-keys",
+				fmt.Sprintf("mk-cni refuses each ADD with %s: %s", file, strings.Join(refused, "; ")),
+				"correct the file: "+cure.Edit(file)))
 		}
 		if len(ignored) > 0 && lost == nil { // with a lost key, containers may not start
-			found = append(found, Finding{
-				What: fmt.Sprintf("%s has keys without effect: %s", file, strings.Join(ignored, "; ")),
-				Do:   "correct or remove them; containers start anyway: " + cure.Edit(file),
-			})
+			found = append(found, finding("ignored-keys",
+				fmt.Sprintf("%s has keys without effect: %s", file, strings.Join(ignored, "; ")),
+				"correct or remove them; containers start anyway: "+cure.Edit(file)))
 		}
 	}
 	return found

@@ -23,7 +23,8 @@ import (
 
 func checkConfig(_ context.Context, n *Input) []Finding {
 	if _, err := os.Stat(n.ConfigAt); errors.Is(err, fs.ErrNotExist) && errors.Is(n.ConfigErr, fs.ErrNotExist) {
-		return one(n.ConfigErr.Error(), "correct the path of --config, or leave that flag out: "+n.mknetd("doctor"))
+		return oneFor("no-file",
+			n.ConfigErr.Error(), "correct the path of --config, or leave that flag out: "+n.mknetd("doctor"))
 	}
 	if n.ConfigErr == nil && n.daemonErr != nil { // a running mknetd may have flags that doctor lacks
 		n.ConfigErr = restart.Check(n.Config)
@@ -35,13 +36,15 @@ func checkConfig(_ context.Context, n *Input) []Finding {
 		n.noteCauses("store-unwritable")
 		return nil
 	}
-	return one("the configuration is wrong, so mknetd does not start again: "+n.ConfigErr.Error(), "correct "+n.ConfigAt+", then run: "+n.mknetd("config", "check"))
+	return oneFor("bad-config",
+		"the configuration is wrong, so mknetd does not start again: "+n.ConfigErr.Error(),
+		"correct "+n.ConfigAt+", then run: "+n.mknetd("config", "check"))
 }
 
 // isOnlyAboutTheDisk is true for a fault of stateDir that checkHealth reports with its true cause.
 func (n *Input) isOnlyAboutTheDisk(err error) bool {
 	wrong, ok := errors.AsType[*config.Error](err)
-	return ok && len(wrong.Faults) == 1 && strings.HasPrefix(wrong.Faults[0], "stateDir") && n.hasCause("store-unwritable")
+	return ok && slices.Equal(wrong.Keys, []string{"stateDir"}) && n.hasCause("store-unwritable")
 }
 
 func (n *Input) hasCause(code string) bool {
@@ -61,13 +64,14 @@ func checkDeferred(_ context.Context, n *Input) []Finding {
 		return nil
 	}
 	if err != nil {
-		return one("containers cannot be deleted while mknetd is away: "+err.Error(),
+		return oneFor("bad-directory", "containers cannot be deleted while mknetd is away: "+err.Error(),
 			"make it a directory of root with mode 0700: "+cure.AsRoot("install -d -o root -m 0700 "+delqueue.DefaultDir))
 	}
 	defer q.Close()
 	items, err := q.List()
 	if err != nil {
-		return one("the queue of deletions cannot be read: "+err.Error(), cure.AsRoot("ls -l "+delqueue.DefaultDir))
+		return oneFor(cannotRun,
+			"the queue of deletions cannot be read: "+err.Error(), cure.AsRoot("ls -l "+delqueue.DefaultDir))
 	}
 	var broken, waiting []string
 	for _, it := range items {
@@ -84,16 +88,16 @@ func checkDeferred(_ context.Context, n *Input) []Finding {
 		for _, file := range broken {
 			remove = append(remove, delqueue.DefaultDir+"/"+file)
 		}
-		found = one("queued deletions cannot be read: "+more(broken[0], len(broken)),
+		found = oneFor("unreadable-entries", "queued deletions cannot be read: "+more(broken[0], len(broken)),
 			"remove them: "+cure.AsRoot(cure.Line(remove)))
 	}
 	if len(waiting) > 0 && n.daemonErr != nil { // a plain doctor leaves the cause to checkDaemon
-		n.failIfNamed("queued deletions wait for mknetd: "+more(waiting[0], len(waiting)), cure.For(n.daemonErr))
+		n.failIfNamed("no-daemon",
+			"queued deletions wait for mknetd: "+more(waiting[0], len(waiting)), cure.For(n.daemonErr))
 	} else if len(waiting) > 0 {
-		found = append(found, Finding{
-			What: "mknetd does not carry out queued deletions: " + more(waiting[0], len(waiting)),
-			Do:   cure.ReadLog(),
-		})
+		found = append(found, finding("not-carried-out",
+			"mknetd does not carry out queued deletions: "+more(waiting[0], len(waiting)),
+			cure.ReadLog()))
 	}
 	return found
 }
@@ -107,7 +111,7 @@ func checkObjects(_ context.Context, n *Input) []Finding {
 	}
 	all, err := n.differences()
 	if err != nil {
-		return one("kernel and records cannot be compared: "+err.Error(), cure.ReadLog())
+		return oneFor(cannotRun, "kernel and records cannot be compared: "+err.Error(), cure.ReadLog())
 	}
 	root := map[endpoint.Generation]string{} // the kind of a fault that causes all others; it comes first
 	for _, d := range all.Differences {
@@ -118,6 +122,7 @@ func checkObjects(_ context.Context, n *Input) []Finding {
 	type cause struct {
 		kind   string
 		orphan bool
+		hidden bool // by a foreign route, which needs another fix than a repair
 	}
 	var order []cause
 	groups := map[cause][]api.Difference{}
@@ -125,13 +130,13 @@ func checkObjects(_ context.Context, n *Input) []Finding {
 		if kind := root[d.Generation]; kind != "" && d.Kind != kind && !d.Orphan {
 			continue
 		}
-		c := cause{d.Kind, d.Orphan}
+		c := cause{d.Kind, d.Orphan, d.Reason == endpoint.HiddenRoute}
 		if groups[c] == nil {
 			order = append(order, c)
 		}
 		groups[c] = append(groups[c], d)
 	}
-	when := "at its next audit"
+	when := "at its next resync"
 	if n.Config.AuditInterval == 0 {
 		when = "only if you restart it with `" + restartCommand() + "`, because auditInterval is 0"
 	}
@@ -143,6 +148,10 @@ func checkObjects(_ context.Context, n *Input) []Finding {
 			inspect = cure.AsRoot(first.Inspect)
 		}
 		f := Finding{Do: "mknetd repairs it " + when + "; if it comes back, another program removes it: " + inspect}
+		f.Reason = first.Reason
+		f.Args = about(first.Generation, count)
+		f.Args["kind"] = c.kind
+		f.Args["object"] = first.Object
 		if first.RepairError != "" {
 			f.Do = failedRepairAdvice(first, inspect)
 		}
@@ -179,7 +188,7 @@ func checkObjects(_ context.Context, n *Input) []Finding {
 		default:
 			f.What = fmt.Sprintf("%s %s: %s", c.kind, more(first.Object, count), first.Problem)
 		}
-		if strings.HasPrefix(first.Problem, links.HiddenRoute) {
+		if c.hidden || strings.HasPrefix(first.Problem, links.HiddenRoute) {
 			f.Do = "remove the foreign route or address, or make the container again. To see it: " +
 				inspect + " table all"
 		}

@@ -26,10 +26,9 @@ func checkDisks(_ context.Context, n *Input) []Finding {
 		return found
 	}
 	if fi, err := os.Lstat(n.Config.Socket); err == nil && fi.Mode().Type() != fs.ModeSocket {
-		found = append(found, Finding{
-			What: "mknetd does not start: " + n.Config.Socket + " is not a socket",
-			Do:   "correct the key socket, or remove it: " + cure.AsRoot("rm -d "+quote.Word(n.Config.Socket)),
-		})
+		found = append(found, finding("not-a-socket",
+			"mknetd does not start: "+n.Config.Socket+" is not a socket",
+			"correct the key socket, or remove it: "+cure.AsRoot("rm -d "+quote.Word(n.Config.Socket))))
 	}
 	return append(found, unwritable(n.Config.StateDir, "mknetd does not start")...)
 }
@@ -49,5 +48,5 @@ func unwritable(dir, effect string) []Finding {
 	default:
 		return nil
 	}
-	return one(fmt.Sprintf("%s: %s: %v", effect, dir, err), makeRoom(dir))
+	return oneFor("unwritable", fmt.Sprintf("%s: %s: %v", effect, dir, err), makeRoom(dir))
 }

@@ -70,8 +70,9 @@ func closedServers(n *Input) []Finding {
 		return nil
 	}
 	server := hostdns.Usable(cut[0].DNS.Nameservers, cut[0].DualStack())[0]
-	return one(fmt.Sprintf("a child kernel cannot reach its DNS server: %s. %s is behind %s, which is no egress",
-		nameAffected(cut, ""), server, routes[server].closedLink), n.serverAdvice(cut[0]))
+	return oneFor("server-unreachable",
+		fmt.Sprintf("a child kernel cannot reach its DNS server: %s. %s is behind %s, which is no egress",
+			nameAffected(cut, ""), server, routes[server].closedLink), n.serverAdvice(cut[0]))
 }
 
 // serverAdvice says how a child gets other DNS servers.
@@ -129,10 +130,11 @@ func missingServers(n *Input) []Finding {
 	what := "a child kernel has no DNS server: " + nameAffected(without, "")
 	now := hostdns.ForChild(endpoint.DNS{}, n.Config.Resolver, n.Config.ChildPool6.IsValid(), os.DirFS("/"))
 	if len(now.Nameservers) > 0 && !isStandIn(without[0]) {
-		return one(what, "the host names "+strings.Join(now.Nameservers, ", ")+
+		return oneFor("servers-late", what, "the host names "+strings.Join(now.Nameservers, ", ")+
 			" now. If the child does not get them within a few seconds, and has no resolv.conf of its own, make its container again: "+
 			n.showCommand(without[0].Generation))
 	}
-	return one(what+". This host names none that a child can reach (not loopback; IPv6 only with childPool6)",
+	return oneFor("no-servers",
+		what+". This host names none that a child can reach (not loopback; IPv6 only with childPool6)",
 		n.serverAdvice(without[0]))
 }

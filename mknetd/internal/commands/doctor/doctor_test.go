@@ -217,7 +217,7 @@ func TestFindings(t *testing.T) {
 			if c.want == "" && len(found) == 0 {
 				return
 			}
-			if len(found) != 1 || !strings.Contains(found[0].What, c.want) || found[0].Do == "" {
+			if len(found) != 1 || !strings.Contains(found[0].What, c.want) || found[0].Do == "" || found[0].Reason == "" {
 				t.Errorf("found %+v, want one with %q", found, c.want)
 			}
 		})

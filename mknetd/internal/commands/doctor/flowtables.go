@@ -18,7 +18,7 @@ import (
 func checkFlowtables(_ context.Context, n *Input) (found []Finding) {
 	all, err := nft.Flowtables()
 	if err != nil && !lacksNFTables(err) {
-		return one("the flowtables cannot be checked: "+err.Error(), n.runAgain())
+		return n.unreadable("the flowtables cannot be checked: " + err.Error())
 	}
 	n.noteError(err, nfTables.fix)
 	for _, f := range all {

@@ -3,12 +3,14 @@ package doctor
 import (
 	"context"
 	"os/exec"
+	"slices"
 	"strings"
 
 	"mknet/internal/text/cure"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/spec/api"
+	"mknet/spec/endpoint"
 )
 
 func checkHealth(_ context.Context, n *Input) (found []Finding) {
@@ -16,14 +18,14 @@ func checkHealth(_ context.Context, n *Input) (found []Finding) {
 		accepted := c.Code == "no-data-path" && !c.Blocks // by the key ebpf
 		hasOwnCheck := c.Code == "degraded" || c.Code == resolver.ProxyCause
 		if !hasOwnCheck && !accepted {
-			found = append(found, Finding{What: c.Message, Do: n.remedy(c)})
+			found = append(found, Finding{Reason: endpoint.Reason(c.Code), Args: c.Args, What: c.Message, Do: n.fixFor(c)})
 		}
 	}
 	return found
 }
 
-// remedy returns the advice for a cause in GET /v1/daemon/health.
-func (n *Input) remedy(c api.HealthCause) string {
+// fixFor returns the advice for a cause in GET /v1/daemon/health.
+func (n *Input) fixFor(c api.HealthCause) string {
 	switch c.Code {
 	case "egress-missing":
 		return uplinkAdvice
@@ -44,7 +46,7 @@ func (n *Input) remedy(c api.HealthCause) string {
 	case "flow-limit":
 		return "look where they go: " + n.mknetd("bpf", "dump", "policy_conntrack")
 	case "iptables-fails":
-		return n.iptablesRemedy()
+		return n.iptablesFix()
 	case "no-data-path":
 		return "see what the kernel lacks: " + n.mknetd("doctor", "--check", "kernel")
 	case "ipv6-disabled", "pod-ipv6-disabled":
@@ -60,15 +62,15 @@ func (n *Input) remedy(c api.HealthCause) string {
 		return "look for a table that has a name of iptables but other hooks or priorities, and rename it: " +
 			cure.AsRoot("nft list chains")
 	case "record-unusable":
-		return n.recordRemedy(c)
+		return n.recordFix(c)
 	case "store-unwritable":
 		return makeRoom(n.Config.StateDir)
 	}
 	return cure.ReadLog()
 }
 
-// iptablesRemedy tells a missing program from one that refuses a change.
-func (n *Input) iptablesRemedy() string {
+// iptablesFix tells a missing program from one that refuses a change.
+func (n *Input) iptablesFix() string {
 	var lists []string
 	for _, f := range n.families() {
 		program := n.inFlavour(firewall.Command(f))
@@ -82,28 +84,33 @@ func (n *Input) iptablesRemedy() string {
 		"`. If they work, look for another program's rule that uses a chain of mknet: " + strings.Join(lists, "; ")
 }
 
-// recordRemedy returns the advice for an unusable record. Only the file name in the message tells its endpoint.
-func (n *Input) recordRemedy(c api.HealthCause) string {
+// endpointOf returns the endpoint that a cause is about, if mknetd still lists it.
+func (n *Input) endpointOf(c api.HealthCause) (endpoint.Endpoint, bool) {
+	isIt := func(ep endpoint.Endpoint) bool { return ep.Generation.String() == c.Args["generation"] }
+	if i := slices.IndexFunc(n.endpoints, isIt); i >= 0 {
+		return n.endpoints[i], true
+	}
+	return endpoint.Endpoint{}, false
+}
+
+// recordFix returns the advice for an unusable record.
+func (n *Input) recordFix(c api.HealthCause) string {
 	const restore = "restore the file and restart mknetd, or "
-	for _, ep := range n.endpoints {
-		if strings.Contains(c.Message, ep.Generation.String()) {
-			return restore + "stop the workload and delete its endpoint: " + n.deleteCommand(ep)
-		}
+	if ep, ok := n.endpointOf(c); ok {
+		return restore + "stop the workload and delete its endpoint: " + n.deleteCommand(ep)
 	}
 	return restore + "delete the container of the degraded endpoint: " + n.mknetd("endpoints")
 }
 
-// connectionsCommand lists the connections of the endpoint whose address the message has.
+// connectionsCommand lists the conntrack entries of the cause's endpoint.
 func (n *Input) connectionsCommand(c api.HealthCause) string {
-	for _, ep := range n.endpoints {
-		if !strings.Contains(c.Message, "("+ep.Address.String()+")") {
-			continue
-		}
-		var lists []string
-		for _, a := range ep.Addresses() {
-			lists = append(lists, "conntrack -L -s "+a.String())
-		}
-		return cure.AsRoot(lists...)
+	ep, ok := n.endpointOf(c)
+	if !ok {
+		return cure.AsRoot("conntrack -L")
 	}
-	return cure.AsRoot("conntrack -L")
+	var lists []string
+	for _, a := range ep.Addresses() {
+		lists = append(lists, "conntrack -L -s "+a.String())
+	}
+	return cure.AsRoot(lists...)
 }

@@ -37,14 +37,17 @@ func checkIPv6(ctx context.Context, n *Input) []Finding {
 		n.cannotRun("the kernel has no IPv6", n.runAllChecks())
 		return nil // checkHealth reports it
 	case !links.HasIPv6():
-		return one("the configuration has IPv6, but the kernel has none", "boot it without ipv6.disable=1 and with CONFIG_IPV6, or remove the IPv6 ranges: "+cure.Edit(n.ConfigAt))
+		return oneFor("no-ipv6",
+			"the configuration has IPv6, but the kernel has none",
+			"boot it without ipv6.disable=1 and with CONFIG_IPV6, or remove the IPv6 ranges: "+cure.Edit(n.ConfigAt))
 	case n.sysctl("ipv6/conf/all/disable_ipv6") != 0 && n.sysctl("ipv6/conf/default/disable_ipv6") != 0:
-		return one("IPv6 is disabled on this host, so new dual-stack endpoints do not start",
+		return oneFor("ipv6-disabled", "IPv6 is disabled on this host, so new dual-stack endpoints do not start",
 			"remove the IPv6 ranges from "+n.ConfigAt+", or enable it: "+
 				cure.AsRoot("sysctl -w net.ipv6.conf.all.disable_ipv6=0"))
 	}
 	if unused := restart.NewIPv6(n.Config); len(unused) > 0 && n.daemonErr == nil {
-		return one(fmt.Sprintf("%s has the range %s, but mknetd was started without it", n.ConfigAt, unused[0]),
+		return oneFor("range-unused",
+			fmt.Sprintf("%s has the range %s, but mknetd was started without it", n.ConfigAt, unused[0]),
 			"new endpoints get addresses from it if you "+restartDaemon())
 	}
 	users := n.usersOf(endpoint.IPv6)
@@ -74,10 +77,10 @@ func (n *Input) uplink6() []Finding {
 			do = fmt.Sprintf("another program has made %s a router, so it ignores advertisements: %s",
 				four.Name, cure.AsRoot("sysctl -w "+quote.Word("net/ipv6/conf/"+four.Name+"/accept_ra=2")))
 		}
-		return one("the host has no IPv6 uplink, so endpoints reach other machines by IPv4 only", do)
+		return oneFor("no-uplink", "the host has no IPv6 uplink, so endpoints reach other machines by IPv4 only", do)
 	}
 	if err != nil {
-		return one("the IPv6 routes cannot be read: "+err.Error(), n.runAgain())
+		return n.unreadable("the IPv6 routes cannot be read: " + err.Error())
 	}
 	return nil
 }
@@ -99,8 +102,10 @@ func (n *Input) oldAgents(ctx context.Context, dual []endpoint.Endpoint) []Findi
 	if len(without) == 0 {
 		return nil
 	}
-	return one(fmt.Sprintf("a child kernel has IPv4 only: %s: %s", more(records.Name(without[0]), len(without)), why), "nothing if it needs no IPv6. Otherwise correct that, and start the child again: "+
-		n.showCommand(without[0].Generation))
+	return oneFor("child-lacks-ipv6",
+		fmt.Sprintf("a child kernel has IPv4 only: %s: %s", more(records.Name(without[0]), len(without)), why),
+		"nothing if it needs no IPv6. Otherwise correct that, and start the child again: "+
+			n.showCommand(without[0].Generation))
 }
 
 // openACLs names NetworkACLs of dual-stack endpoints that deny hosts in one family only. They
@@ -120,11 +125,10 @@ func (n *Input) openACLs(ctx context.Context, dual []endpoint.Endpoint) (found [
 		for _, o := range objects {
 			users := slices.DeleteFunc(slices.Clone(dual), func(ep endpoint.Endpoint) bool { return !slices.Contains(attached[ep.Address], o.Key().String()) })
 			if gaps := policy.FamilyGaps(o); len(gaps) > 0 && len(users) > 0 {
-				found = append(found, Finding{
-					What: fmt.Sprintf("%s can pass a denial in the other family: %s",
+				found = append(found, finding("acl-gap",
+					fmt.Sprintf("%s can pass a denial in the other family: %s",
 						more(records.Name(users[0]), len(users)), gaps[0]),
-					Do: "correct the document: " + n.mknetd("policy", "get", o.Key().String()),
-				})
+					"correct the document: "+n.mknetd("policy", "get", o.Key().String())))
 			}
 		}
 	}

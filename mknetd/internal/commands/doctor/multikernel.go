@@ -40,22 +40,19 @@ func checkMultikernel(_ context.Context, n *Input) []Finding {
 // checkKerf looks for the parts of `child run --kerf`, which a host with another runtime does not need.
 func checkKerf(_ context.Context, n *Input) (found []Finding) {
 	if _, err := exec.LookPath("kerf"); err != nil {
-		found = append(found, Finding{
-			What: "child run --kerf cannot start a child: " + err.Error(),
-			Do:   "install kerf in root's PATH; docs/multikernel.md names its release for each kernel" + n.thenCheck(),
-		})
+		found = append(found, finding("no-kerf",
+			"child run --kerf cannot start a child: "+err.Error(),
+			"install kerf in root's PATH; docs/multikernel.md names its release for each kernel"+n.thenCheck()))
 	}
 	if release := kerfRelease().FindStringSubmatch(output("kerf", "--version")); isUntestedKerf(release) {
-		found = append(found, Finding{
-			What: fmt.Sprintf("kerf %s is newer than 0.%d, the last release that mknet was tested with", release[0], testedKerf),
-			Do:   "test it on an idle instance with `" + cure.AsRoot("mknetd child check NAME --kerf") + "`, or upgrade mknet",
-		})
+		found = append(found, finding("untested-kerf",
+			fmt.Sprintf("kerf %s is newer than 0.%d, the last release that mknet was tested with", release[0], testedKerf),
+			"test it on an idle instance with `"+cure.AsRoot("mknetd child check NAME --kerf")+"`, or upgrade mknet"))
 	}
 	if _, err := os.Stat(filepath.Join(n.Dev, "mktty")); err != nil {
-		found = append(found, Finding{
-			What: "a child of kerf has no console, so a failed boot shows no reason: " + err.Error(),
-			Do:   "boot a kernel with CONFIG_MKTTY=y" + n.thenCheck(),
-		})
+		found = append(found, finding("no-console",
+			"a child of kerf has no console, so a failed boot shows no reason: "+err.Error(),
+			"boot a kernel with CONFIG_MKTTY=y"+n.thenCheck()))
 	}
 	return found
 }

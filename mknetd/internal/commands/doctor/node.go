@@ -44,7 +44,7 @@ func checkConntrack(_ context.Context, n *Input) []Finding {
 func checkConnections(_ context.Context, n *Input) (found []Finding) {
 	count, err := conntrack.Count()
 	if err != nil {
-		return one(err.Error(), n.runAgain())
+		return n.unreadable(err.Error())
 	}
 	for _, ep := range n.endpoints {
 		for _, a := range ep.Addresses() { // the limit holds for each family
@@ -73,7 +73,7 @@ func (n *Input) fragmentFindings(f endpoint.Family, memory, filter string) (foun
 		return nil // checkHealth reports a missing data path
 	}
 	if err != nil {
-		return one(err.Error(), n.runAgain())
+		return n.unreadable(err.Error())
 	}
 	free := int64(n.sysctl(memory)) - used[datapath.Unknown]
 	for _, ep := range n.endpoints {
@@ -92,7 +92,7 @@ func checkNeighbours(_ context.Context, n *Input) (found []Finding) {
 	for _, f := range n.families() {
 		dropped, err := datapath.ScansDropped(n.Config.PinDir(), f)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // checkHealth reports a missing data path
-			return one(err.Error(), n.runAgain())
+			return n.unreadable(err.Error())
 		}
 		n.noteMapError(err)
 		do := "let it send more slowly"
@@ -130,11 +130,11 @@ func (n *Input) flavours(ctx context.Context, command string) (found []Finding) 
 	program := n.inFlavour(command)
 	version, err := exec.CommandContext(ctx, program, "-V").Output()
 	if err != nil {
-		return one(program+" does not run: "+err.Error(), cure.GetIPTables())
+		return oneFor("no-program", program+" does not run: "+err.Error(), cure.GetIPTables())
 	}
 	for _, dir := range []string{"restore", "save"} {
 		if _, err := exec.LookPath(program + "-" + dir); err != nil {
-			found = append(found, Finding{What: err.Error(), Do: cure.GetIPTables()})
+			found = append(found, finding("no-program", err.Error(), cure.GetIPTables()))
 		}
 	}
 	other, nft := command+"-nft", strings.Contains(string(version), "nf_tables")
@@ -150,15 +150,13 @@ func (n *Input) flavours(ctx context.Context, command string) (found []Finding) 
 	}
 	switch rules := strings.Count(string(out), "\n-A "); {
 	case strings.Contains(string(out), "\n-A MKNET-"):
-		found = append(found, Finding{
-			What: other + " has rules of an earlier mknetd. They still affect packets, but follow no change",
-			Do:   "restart the node. Or delete all endpoints, stop mknetd, and run: " + n.mknetd("purge"),
-		})
+		found = append(found, finding("old-rules",
+			other+" has rules of an earlier mknetd. They still affect packets, but follow no change",
+			"restart the node. Or delete all endpoints, stop mknetd, and run: "+n.mknetd("purge")))
 	case nft && rules > 0:
-		found = append(found, Finding{
-			What: fmt.Sprintf("%d rules of %s also affect packets", rules, other),
-			Do:   "move them to " + program + ": " + cure.AsRoot(other+"-save"),
-		})
+		found = append(found, finding("other-flavour",
+			fmt.Sprintf("%d rules of %s also affect packets", rules, other),
+			"move them to "+program+": "+cure.AsRoot(other+"-save")))
 	}
 	return found
 }

@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -24,8 +25,7 @@ func checkRouted(_ context.Context, n *Input) []Finding {
 	var clients []netip.Addr
 	for _, f := range n.families() {
 		refused, err := nft.Sources(f, table.Name)
-		// Without the set, no rule refuses a client. The library keeps only the text of the errno.
-		if err != nil && !strings.Contains(err.Error(), unix.ENOENT.Error()) {
+		if !errors.Is(err, unix.ENOENT) { // without the set, no rule refuses a client
 			n.noteError(err, n.runAllChecks())
 		}
 		clients = append(clients, refused...)

@@ -3,24 +3,23 @@ package doctor
 import (
 	"cmp"
 	"context"
-	"strings"
 
 	"mknet/internal/child/preset"
 	"mknet/internal/linux/kvm"
+	"mknet/internal/text/cure"
 )
 
 // checkRunChild names each part that `mknetd run --child` would miss, and a file server that is too old.
 func checkRunChild(_ context.Context, n *Input) (found []Finding) {
 	for _, err := range preset.CheckHost() {
-		what, hint, _ := strings.Cut(err.Error(), "\n  -> ")
-		found = append(found, Finding{
-			What: "run --child cannot start: " + what,
-			Do:   cmp.Or(hint, "install that part; docs/run-child.md lists the needs of a child"+n.thenCheck()),
-		})
+		what, hint := cure.Split(err.Error())
+		found = append(found, finding("missing-part",
+			"run --child cannot start: "+what,
+			cmp.Or(hint, "install that part; docs/run-child.md lists the needs of a child"+n.thenCheck())))
 	}
 	if err := preset.CheckMmap(); err != nil {
-		what, hint, _ := strings.Cut(err.Error(), "\n  -> ")
-		found = append(found, Finding{What: "run --child works, but " + what, Do: hint})
+		what, hint := cure.Split(err.Error())
+		found = append(found, finding("no-mmap", "run --child works, but "+what, hint))
 	}
 	return found
 }

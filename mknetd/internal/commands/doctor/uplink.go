@@ -21,7 +21,7 @@ func checkIPv4(_ context.Context, n *Input) []Finding {
 	_, none := host.Uplink("")
 	lacks, err := host.LacksIPv4()
 	if err != nil {
-		return one("the IPv4 routes cannot be read: "+err.Error(), n.runAgain())
+		return n.unreadable("the IPv4 routes cannot be read: " + err.Error())
 	}
 	if !lacks {
 		return nil
@@ -66,7 +66,8 @@ func (n *Input) replies6(dual []endpoint.Endpoint) []Finding {
 	// NAT chooses the source as the host does. Without a better one, that is a gateway of our pools.
 	source, _ := netip.AddrFromSlice(routes[0].Src)
 	if len(routed) < len(dual) && (!source.IsGlobalUnicast() || slices.ContainsFunc(dual, func(ep endpoint.Endpoint) bool { return ep.HostAddress6() == source })) {
-		return one("the host has an IPv6 default route, but no address for NAT, so IPv6 connections of endpoints hang",
+		return oneFor("no-nat-address",
+			"the host has an IPv6 default route, but no address for NAT, so IPv6 connections of endpoints hang",
 			"give the uplink a global address, or remove the route: ip -6 addr; ip -6 route")
 	}
 	uplink, err := netlink.LinkByIndex(routes[0].LinkIndex)
@@ -80,7 +81,7 @@ func (n *Input) replies6(dual []endpoint.Endpoint) []Finding {
 func (n *Input) unproxied(uplink *netlink.LinkAttrs, routed []endpoint.Endpoint) []Finding {
 	networks, err := links.New().Networks()
 	if err != nil {
-		return one("the IPv6 routes cannot be read: "+err.Error(), n.runAgain())
+		return n.unreadable("the IPv6 routes cannot be read: " + err.Error())
 	}
 	proxied, at := map[string]bool{}, "ipv6/conf/"+uplink.Name
 	// The kernel's proxy ignores force_forwarding (net/ipv6/ndisc.c, ndisc_recv_ns).
@@ -108,10 +109,10 @@ func (n *Input) unproxied(uplink *netlink.LinkAttrs, routed []endpoint.Endpoint)
 	proxy := fmt.Sprintf("ip -6 neigh replace proxy %s dev %s", cut[0].IPv6.Address, quote.Word(uplink.Name))
 	otherwise := "Otherwise, for each address: " + cure.AsRoot(enable, proxy)
 	if isStandIn(cut[0]) {
-		otherwise = "Otherwise add the pool's addresses to the proxy as docs/reference/host.md shows, after: " +
+		otherwise = "Otherwise add the pool's addresses to the NDP proxy as docs/reference/host.md shows, after: " +
 			cure.AsRoot(enable)
 	}
-	return one(
+	return oneFor("no-ndp-proxy",
 		fmt.Sprintf("the kernel is no NDP proxy for an address without NAT in the on-link prefix of %s, so replies may not arrive: %s", uplink.Name, nameAffected(cut, "")),
 		"nothing if ndppd runs. If your network routes the prefix to this host, make the host's address a /128. "+
 			otherwise)

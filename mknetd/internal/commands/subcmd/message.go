@@ -19,10 +19,10 @@ func Message(err error) string {
 	text := err.Error()
 	if refused, ok := errors.AsType[*specapi.Error](err); ok {
 		text = withDetails(text, refused)
-	} else if _, ok := errors.AsType[*capability.Error](err); ok && os.Geteuid() != 0 {
-		text = strings.Replace(text, capability.AsRoot, RunAsRoot(), 1)
+	} else if missing, ok := errors.AsType[*capability.Error](err); ok && missing.NeedsRoot {
+		text = strings.Replace(text, missing.Error(), missing.What+cure.Arrow+RunAsRoot(), 1)
 	} else if step := nextStep(err); step != "" {
-		text += "\n  -> " + step
+		text += cure.Arrow + step
 	}
 	return quote.Lines(text)
 }
@@ -36,8 +36,8 @@ func withDetails(text string, refused *specapi.Error) string {
 			details.WriteString("\n  " + quote.Line(detail))
 		}
 	}
-	text = strings.Replace(text, string(refused.Code)+": ", "", 1)
-	cause, _, _ := strings.Cut(text, "\n  -> ")
+	text = strings.Replace(text, refused.Error(), refused.Message, 1)
+	cause, _ := cure.Split(text)
 	return cause + details.String() + text[len(cause):]
 }
 
