@@ -27,6 +27,7 @@ func (e *Engine) dhcpSocket(ep endpoint.Endpoint, ns *netns.Namespace) []kernel.
 				Kind:    kind,
 				Object:  ep.ChildLink(),
 				Where:   endpoint.InNamespace,
+				Reason:  endpoint.Missing,
 				Problem: err.Error(),
 			}}, nil
 		}

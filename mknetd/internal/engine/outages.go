@@ -179,6 +179,7 @@ func (o *outages) deadShim(ctx context.Context, ep endpoint.Endpoint) []endpoint
 		Kind:    "shim",
 		Object:  "of " + records.Name(ep),
 		Where:   endpoint.InHost,
+		Reason:  endpoint.ShimDead,
 		Problem: now.last.why,
 		Inspect: "mknetd endpoints " + ep.Generation.Short(),
 	}}

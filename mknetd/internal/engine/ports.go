@@ -170,8 +170,9 @@ func (e *Engine) portSockets(ep endpoint.Endpoint) []kernel.Object {
 		// No socket outlives mknetd. So a missing one is a fault only if it cannot be opened.
 		Check: func(ctx context.Context) ([]endpoint.Fault, error) {
 			if err := ensure(ctx); err != nil {
-				fault := endpoint.Fault{Kind: kind, Object: "of a port", Where: endpoint.InHost, Problem: err.Error()}
-				return []endpoint.Fault{fault}, nil
+				return []endpoint.Fault{{
+					Kind: kind, Object: "of a port", Where: endpoint.InHost, Reason: endpoint.Missing, Problem: err.Error(),
+				}}, nil
 			}
 			return nil, nil
 		},

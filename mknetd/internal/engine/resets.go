@@ -113,6 +113,7 @@ func (r *forwardingRepair) restore(ctx context.Context) error {
 			Kind:    links.KindSysctl,
 			Object:  links.ForwardingSysctl(r.family, link),
 			Where:   endpoint.InHost,
+			Reason:  endpoint.Differs,
 			Problem: "is 0",
 		})
 	}

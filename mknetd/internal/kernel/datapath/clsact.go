@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/tc"
+	"mknet/spec/endpoint"
 )
 
 // FilterPriority lets our filter run before all filters with a priority that tc chose (49152
@@ -39,25 +40,25 @@ func filterTitle(f netlink.Filter) string {
 	return fmt.Sprintf("%s filter with priority %d, handle %#x", f.Type(), f.Attrs().Priority, f.Attrs().Handle)
 }
 
-func (a *attachment) check(l netlink.Link) (problem string, err error) {
+func (a *attachment) check(l netlink.Link) (problem, error) {
 	list, err := a.on(l).Filters()
 	if err != nil {
-		return "", err
+		return problem{}, err
 	}
 	mine, before := own(list)
 	if mine == nil {
 		if _, current, err := a.on(l).AtTCX(a.d.jumps); current || err != nil {
-			return "", err
+			return problem{}, err
 		}
-		return "not attached", nil
+		return problem{endpoint.Missing, "not attached"}, nil
 	}
 	if !a.isOurs(mine) {
-		return fmt.Sprintf("replaced by filter %q", mine.Name), nil
+		return problem{endpoint.Differs, fmt.Sprintf("replaced by filter %q", mine.Name)}, nil
 	}
 	if before != nil {
-		return "shadowed by a " + filterTitle(before), nil
+		return problem{endpoint.Foreign, "shadowed by a " + filterTitle(before)}, nil
 	}
-	return "", nil
+	return problem{}, nil
 }
 
 // ensure attaches the stub.

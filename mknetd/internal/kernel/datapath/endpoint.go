@@ -65,11 +65,19 @@ func (d *Datapath) Attach(ep endpoint.Endpoint, index int) error {
 	return nil
 }
 
+// problem is the part of an endpoint.Fault that a check finds. The zero value means none.
+type problem struct {
+	reason endpoint.Reason
+	text   string
+}
+
 // Check compares programs and maps with the endpoint.
 func (d *Datapath) Check(ep endpoint.Endpoint) (faults []endpoint.Fault, err error) {
-	add := func(kind, object, problem, inspect string) {
-		if problem != "" {
-			faults = append(faults, endpoint.Fault{Kind: kind, Object: object, Where: endpoint.InHost, Problem: problem, Inspect: inspect})
+	add := func(kind, object string, p problem, inspect string) {
+		if p.text != "" {
+			faults = append(faults, endpoint.Fault{
+				Kind: kind, Object: object, Where: endpoint.InHost, Reason: p.reason, Problem: p.text, Inspect: inspect,
+			})
 		}
 	}
 	l, holds, err := links.HostLinkWithSysctl(ep, holdSysctl)
@@ -77,18 +85,19 @@ func (d *Datapath) Check(ep endpoint.Endpoint) (faults []endpoint.Fault, err err
 		return nil, err
 	}
 	if l == nil {
-		add(KindProgram, ep.HostLink, "the link is missing", "ip link show "+ep.HostLink)
+		add(KindProgram, ep.HostLink, problem{endpoint.Missing, "the link is missing"}, "ip link show "+ep.HostLink)
 		return faults, nil
 	}
 	for _, a := range d.attachments(ep) {
-		problem, err := a.check(l)
+		found, err := a.check(l)
 		if err != nil {
 			return faults, err
 		}
-		add(KindProgram, a.name(), problem, "tc filter show dev "+a.link+" "+string(a.hook))
+		add(KindProgram, a.name(), found, "tc filter show dev "+a.link+" "+string(a.hook))
 	}
-	problem, err := (&entry{d, ep}).check(l)
-	add(KindEntry, ep.Address.String(), cmp.Or(problem, d.cfg.Guard.checkLink(ep.HostLink, holds)), d.Inspect("endpoints"))
+	found, err := (&entry{d, ep}).check(l)
+	unguarded := problem{endpoint.Differs, d.cfg.Guard.checkLink(ep.HostLink, holds)}
+	add(KindEntry, ep.Address.String(), cmp.Or(found, unguarded), d.Inspect("endpoints"))
 	return faults, err
 }
 

@@ -92,34 +92,36 @@ func (e *entry) ensure(l netlink.Link) error {
 	return nil
 }
 
-func (e *entry) check(l netlink.Link) (string, error) {
+func (e *entry) check(l netlink.Link) (problem, error) {
 	key, v, at := e.want(l)
 	var have bpf.ProgramEndpoint
 	var haveAt bpf.ProgramAttachment
 	found, err := lookup(e.d.objects.Endpoints, key, &have)
 	if err != nil {
-		return "", err
+		return problem{}, err
 	}
 	foundAt, err := lookup(e.d.objects.Attachments, v.Ifindex, &haveAt)
 	switch {
 	case err != nil:
-		return "", err
+		return problem{}, err
 	case !found:
-		return "missing", nil
+		return problem{endpoint.Missing, "missing"}, nil
 	case have != v:
-		return fmt.Sprintf("is %+v, want %+v", have, v), nil
+		return problem{endpoint.Differs, fmt.Sprintf("is %+v, want %+v", have, v)}, nil
 	case !foundAt:
-		return fmt.Sprintf("link %s (%d) is not in map attachments", e.ep.HostLink, v.Ifindex), nil
+		text := fmt.Sprintf("link %s (%d) is not in map attachments", e.ep.HostLink, v.Ifindex)
+		return problem{endpoint.Missing, text}, nil
 	case haveAt != at:
-		return fmt.Sprintf("link %d is that of %s in map attachments", v.Ifindex, bpf.AddrOf(haveAt.Addr)), nil
+		text := fmt.Sprintf("link %d is that of %s in map attachments", v.Ifindex, bpf.AddrOf(haveAt.Addr))
+		return problem{endpoint.Differs, text}, nil
 	case !e.ep.DualStack():
-		return "", nil
+		return problem{}, nil
 	}
 	var key6 uint32
 	if _, err := lookup(e.d.objects.Endpoints6, at.Addr6, &key6); err != nil || key6 == key {
-		return "", err
+		return problem{}, err
 	}
-	return fmt.Sprintf("%s is not its address in map endpoints6", e.ep.IPv6.Address), nil
+	return problem{endpoint.Differs, fmt.Sprintf("%s is not its address in map endpoints6", e.ep.IPv6.Address)}, nil
 }
 
 // remove removes the endpoint, unless a new endpoint has the address already.
