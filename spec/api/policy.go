@@ -30,7 +30,7 @@ type PolicyDeleteRequest struct {
 type PolicyChange struct {
 	Results  []PolicyResult `json:"results"`
 	Warnings []string       `json:"warnings,omitempty"` // stored, but not enforced, or probably not what was meant
-	// Reasons has the codes of the warnings that a caller can act on.
+	// Reasons has the codes of the first warnings, in their order. The others have none.
 	Reasons []endpoint.Reason `json:"reasons,omitempty"`
 }
 

@@ -92,9 +92,6 @@ func inBackground(command string, flags ...string) string {
 	return "sudo -b " + Line(words) // with &, sudo could not ask for a password
 }
 
-// ResolverHint ends the API's warning of a missing resolver. A command replaces it with StartResolver.
-const ResolverHint = ": run `systemctl start mknetd-names`, or `mknetd names`, as root"
-
 // StartResolver says how the caller starts the resolver on this machine.
 func StartResolver() string {
 	switch {

@@ -30,7 +30,9 @@ func showList(ctx context.Context, p *Parts, c *call) (any, error) {
 		return nil, err
 	}
 	reply := describeList(ep, l)
-	reply.Warnings = append(p.Lists.Warnings(ep, l), lists.Inheritance(ep)...)
+	warned := p.Lists.ListWarnings(ep, l)
+	reply.Warnings = append(warned.Warnings, lists.Inheritance(ep)...)
+	reply.Reasons = warned.Reasons
 	if lists.AllowsAll(reply.Mode) {
 		found, err := lacking(ctx, p, ep, l)
 		found.AddTo(&reply)
@@ -70,6 +72,7 @@ func changeOwnList(ctx context.Context, p *Parts, c *call, req api.ListRequest) 
 		return api.List{}, err
 	}
 	reply := api.List{Mode: next.ActiveMode(), Result: result.Results[0].Action, Warnings: result.Warnings}
+	reply.Reasons = result.Reasons
 	learned.AddTo(&reply)
 	return reply, nil
 }

@@ -23,7 +23,7 @@ func (*fake) ChangeNetworkList(
 
 func (*fake) CheckChange(endpoint.Endpoint, lists.Change) error { return nil }
 
-func (*fake) Warnings(endpoint.Endpoint, lists.List) []string { return nil }
+func (*fake) ListWarnings(endpoint.Endpoint, lists.List) (none specapi.PolicyChange) { return none }
 
 func (*fake) OfEndpoint(context.Context, endpoint.Generation, time.Time, func([]specapi.Flow)) error {
 	return nil

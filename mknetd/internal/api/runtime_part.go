@@ -44,6 +44,7 @@ func setRuntimePart(ctx context.Context, p *Parts, c *call) (any, error) {
 	reply := describeList(ep, next)
 	reply.Result = change.Results[0].Action
 	reply.Warnings = slices.Concat(change.Warnings, overrides(ep, next), lists.Inheritance(ep))
+	reply.Reasons = change.Reasons
 	return reply, nil
 }
 

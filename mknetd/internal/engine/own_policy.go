@@ -3,7 +3,6 @@ package engine
 import (
 	"context"
 	"errors"
-	"slices"
 
 	"mknet/internal/linux/netns"
 	"mknet/mknetd/internal/policy"
@@ -46,10 +45,7 @@ func (e *Engine) ChangeList(
 	if action := change.Results[0].Action; action != policydir.Unchanged {
 		logEvent(e.log, "policy-"+action, changed, by)
 	}
-	warnings, err := e.keepEdits(changed, edit.OnlyCloses)
-	if !slices.ContainsFunc(change.Warnings, policy.SaysNotStored) {
-		change.Warnings = append(change.Warnings, warnings...)
-	}
+	err = e.keepEdits(changed, edit.OnlyCloses, &change)
 	return change, err
 }
 
@@ -79,19 +75,20 @@ func (e *Engine) setListLocked(
 }
 
 // keepEdits stores the edits of a changed record for the next ADD, and reports how long the change is sure to last.
-func (e *Engine) keepEdits(ep endpoint.Endpoint, onlyCloses bool) (warnings []string, _ error) {
+func (e *Engine) keepEdits(ep endpoint.Endpoint, onlyCloses bool, change *api.PolicyChange) error {
 	unkept := e.policy.KeepEdits(ep)
 	if unkept != nil {
 		e.queue.Add(ep.Generation)
 	}
 	if cause := e.store.OnlyInMemory(ep.Generation); cause != nil {
-		return nil, policy.OnlyInMemory(cause)
+		return policy.OnlyInMemory(cause)
 	}
 	switch {
 	case unkept == nil:
-		return nil, nil
+		return nil
 	case onlyCloses:
-		return []string{policy.NotStored(unkept)}, nil
+		policy.WarnNotStored(change, unkept)
+		return nil
 	}
-	return nil, api.Retryablef(api.Unavailable, "the change is in force, but repeat this command: %v", unkept)
+	return api.Retryablef(api.Unavailable, "the change is in force, but repeat this command: %v", unkept)
 }

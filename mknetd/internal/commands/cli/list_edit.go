@@ -251,7 +251,7 @@ func (l *listCommand) noteLearned(list specapi.List, who string) {
 		l.Note(fmt.Sprintf("left out %s, because it %s. If you agree: mknetd policy allow %s %s",
 			e.Entry, e.Note, who, quote.Word(e.Entry)))
 	}
-	l.Warn(list.Warnings...)
+	l.WarnOfReply(list.Warnings, list.Reasons)
 	if lists.AllowsAll(list.Mode) {
 		l.Note("every site that is not denied stays open until: mknetd policy enforce " + who)
 	}

@@ -241,7 +241,7 @@ func (p *Program) showNetwork(cmd *cobra.Command, c *client.Client, form output)
 	if list.Mode == "" && list.Deny == "" {
 		return specapi.Errorf(specapi.NotFound, "network %q has no list, so it is open", networkOf(cmd))
 	}
-	p.Warn(list.Warnings...)
+	p.WarnOfReply(list.Warnings, list.Reasons)
 	if form == asList || list.Mode == "" {
 		return p.printList(list, nil)
 	}

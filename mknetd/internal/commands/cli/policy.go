@@ -82,7 +82,7 @@ func (p *Program) changed(what string, c specapi.PolicyChange, err error) error 
 		}
 		fmt.Fprintf(p.Stdout, "%s/%s %s%s\n", strings.ToLower(r.Kind), r.Name, r.Action, selects)
 	}
-	p.Warn(c.Warnings...)
+	p.WarnOfReply(c.Warnings, c.Reasons)
 	return err
 }
 

@@ -46,7 +46,7 @@ func (j *job) createEndpoint(ctx context.Context, c *client.Client, req specapi.
 		return err
 	}
 	list, err := c.EndpointList(ctx, ep.Generation) // the reply to an ADD has no warnings
-	j.Warn(list.Warnings...)
+	j.WarnOfReply(list.Warnings, list.Reasons)
 	return err
 }
 

@@ -5,10 +5,11 @@ package subcmd
 import (
 	"fmt"
 	"io"
-	"strings"
 
 	"mknet/internal/job/shutdown"
 	"mknet/internal/text/cure"
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
 )
 
 // Output has the streams of a command.
@@ -21,11 +22,18 @@ type Output struct {
 // Warn prints each line as a warning.
 func (o Output) Warn(lines ...string) {
 	for _, line := range lines {
-		// The daemon cannot know whether the reader needs sudo, or has mknetd in PATH.
-		if cause, found := strings.CutSuffix(line, cure.ResolverHint); found {
-			line = cause + "; " + cure.StartResolver()
-		}
 		fmt.Fprintln(o.Stderr, "mknetd: warning:", line)
+	}
+}
+
+// WarnOfReply prints the warnings of mknetd's reply, and adds the fixes that depend on the reader: the daemon cannot
+// know whether the reader needs sudo, or has mknetd in PATH.
+func (o Output) WarnOfReply(warnings []string, reasons []endpoint.Reason) {
+	for i, line := range warnings {
+		if i < len(reasons) && reasons[i] == api.NoResolver {
+			line += "; " + cure.StartResolver()
+		}
+		o.Warn(line)
 	}
 }
 

@@ -121,19 +121,18 @@ func (k *Keeper) KeepEdits(
 	if k.hasLostBridge(all) {
 		result.Warnings = append(result.Warnings, "the container "+lostBridge)
 	}
-	warnings, unspared := k.warnIfNotStored(store.OverrideFile(all), result.Warnings)
-	result.Warnings = warnings
+	unspared := k.warnIfNotStored(store.OverrideFile(all), &result)
 	return result, cmp.Or(err, unspared)
 }
 
 // warnIfNotStored adds a warning if the disk has refused a file. It fails if that has no spare copy either.
-func (k *Keeper) warnIfNotStored(file string, warnings []string) ([]string, error) {
+func (k *Keeper) warnIfNotStored(file string, change *api.PolicyChange) error {
 	cause, unspared := k.store.NotStored(file)
-	switch {
-	case unspared != nil:
-		return warnings, nodepolicy.OnlyInMemory(unspared)
-	case cause == nil || slices.ContainsFunc(warnings, nodepolicy.SaysNotStored):
-		return warnings, nil
+	if unspared != nil {
+		return nodepolicy.OnlyInMemory(unspared)
 	}
-	return append(warnings, nodepolicy.NotStored(cause)), nil
+	if cause != nil {
+		nodepolicy.WarnNotStored(change, cause)
+	}
+	return nil
 }
