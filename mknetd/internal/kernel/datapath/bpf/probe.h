@@ -28,6 +28,9 @@ enum probe_seen {
 	PROBE_TAKEN = 1 << 4,	  /* the host or another endpoint would have got it */
 	PROBE_ANSWERED = 1 << 5,  /* its reply has reached the endpoint */
 	PROBE_REFUSED = 1 << 6,	  /* a guard of our table has refused it, as the endpoint's settings demand */
+	/* Its TTL or hop limit was below 2, so the next router would drop it. */
+	PROBE_LEFT_LOW_TTL = 1 << 7, /* at PROBE_LEFT */
+	PROBE_LINK_LOW_TTL = 1 << 8, /* at the link of an endpoint */
 };
 
 struct ports {
@@ -69,6 +72,14 @@ static __inline_always struct probe *this_probe(void)
 
 #define TO_INGRESS 1 /* BPF_F_INGRESS */
 #define PORTS_AT (ipv6 ? 40 : 20)
+
+/* has_low_ttl reads the TTL or hop limit of the IP header at an offset. */
+static __inline_always bool has_low_ttl(struct __sk_buff *skb, __u32 at)
+{
+	__u8 hops;
+
+	return !skb_load_bytes(skb, at + (ipv6 ? 7 : 8), &hops, sizeof(hops)) && hops < 2;
+}
 
 static __inline_always bool same_ports(struct ports a, __be16 source, __be16 destination)
 {
@@ -155,6 +166,8 @@ static __inline_always int probe_to_link(struct __sk_buff *skb, struct probe *p,
 		p->seen |= PROBE_SENT_IN;
 		return NEXT;
 	}
+	if ((kind == PROBE_REQUEST || kind == PROBE_REPLY) && has_low_ttl(skb, ETH_HLEN))
+		p->seen |= PROBE_LINK_LOW_TTL;
 	if (kind == PROBE_REPLY)
 		p->seen |= PROBE_ANSWERED;
 	if (kind == PROBE_REQUEST) {
@@ -260,6 +273,8 @@ int probe_ends(struct __sk_buff *skb)
 	address_at(skb, SOURCE_AT, &p->left_from);
 	p->left_by = skb->ifindex;
 	p->left_mark = skb->mark;
+	if (has_low_ttl(skb, 0))
+		p->seen |= PROBE_LEFT_LOW_TTL;
 	p->seen |= PROBE_LEFT;
 	return true;
 }

@@ -484,13 +484,15 @@ type ProgramProbe struct {
 type ProgramProbeSeen uint32
 
 const (
-	ProgramProbeSeenPROBE_SENT_IN   ProgramProbeSeen = 1
-	ProgramProbeSeenPROBE_REFLECTED ProgramProbeSeen = 2
-	ProgramProbeSeenPROBE_ENTERED   ProgramProbeSeen = 4
-	ProgramProbeSeenPROBE_LEFT      ProgramProbeSeen = 8
-	ProgramProbeSeenPROBE_TAKEN     ProgramProbeSeen = 16
-	ProgramProbeSeenPROBE_ANSWERED  ProgramProbeSeen = 32
-	ProgramProbeSeenPROBE_REFUSED   ProgramProbeSeen = 64
+	ProgramProbeSeenPROBE_SENT_IN      ProgramProbeSeen = 1
+	ProgramProbeSeenPROBE_REFLECTED    ProgramProbeSeen = 2
+	ProgramProbeSeenPROBE_ENTERED      ProgramProbeSeen = 4
+	ProgramProbeSeenPROBE_LEFT         ProgramProbeSeen = 8
+	ProgramProbeSeenPROBE_TAKEN        ProgramProbeSeen = 16
+	ProgramProbeSeenPROBE_ANSWERED     ProgramProbeSeen = 32
+	ProgramProbeSeenPROBE_REFUSED      ProgramProbeSeen = 64
+	ProgramProbeSeenPROBE_LEFT_LOW_TTL ProgramProbeSeen = 128
+	ProgramProbeSeenPROBE_LINK_LOW_TTL ProgramProbeSeen = 256
 )
 
 type ProgramProxy struct {
