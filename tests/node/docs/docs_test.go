@@ -74,8 +74,8 @@ func startResolver(t *testing.T) {
 	})
 }
 
-// install does the same as `make install` and a start of mknetd.
-func install(t *testing.T) {
+// install does the same as `make install` and a start of mknetd. Each of keys is another line of its configuration.
+func install(t *testing.T, keys ...string) {
 	t.Helper()
 	if err := unix.Mount("tmpfs", "/opt", "tmpfs", 0, ""); err != nil {
 		t.Fatal(err)
@@ -93,6 +93,7 @@ func install(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	config = append(config, strings.Join(keys, "\n")...)
 	if err := os.WriteFile("/etc/mknetd/config.yaml", config, 0o600); err != nil {
 		t.Fatal(err)
 	}

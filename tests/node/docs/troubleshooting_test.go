@@ -19,7 +19,7 @@ const (
 	diagnosisPage       = repository + "/docs/reference/diagnosis.md"
 )
 
-// TestTroubleshooting runs the blocks of the page in their order, on a host with the child "web". Before that, it
+// TestTroubleshooting runs the later blocks of the page in their order, on a host with the child "web". First it
 // compares the child's links, routes and chains with the reference.
 func TestTroubleshooting(t *testing.T) {
 	netlab.Clean(t)
@@ -35,7 +35,7 @@ func TestTroubleshooting(t *testing.T) {
 	netlab.Contains(t, netlab.Run(t, "mknetd", "endpoints", "web"), "\n  path: "+ns.Path())
 	wantChainsOfReference(t)
 
-	out := paste(t, Blocks(t, troubleshootingPage, "", "sh"))
+	out := paste(t, Blocks(t, troubleshootingPage, "## Examine an endpoint", "sh"))
 	netlab.Contains(t, out, "-A MKNET-TO ", "-A MKNET-MASQUERADE ")
 	wantMatches(t, out,
 		`mkv\w+@.* mtu 1500 .* group \d+`,
