@@ -78,7 +78,9 @@ func Blocks(t *testing.T, page, heading, language string) string {
 func WantOutput(t *testing.T, page, out string) {
 	t.Helper()
 	varying := regexp.MustCompile(`^Jan 31 \S+|\b[0-9a-f]{12}\n`)
-	for line := range strings.Lines(Blocks(t, page, "", "text")) {
+	generation := regexp.MustCompile(`(mkv|MK-|mknet )[0-9a-f]{11,}`) // in the names of links and rules
+	out = generation.ReplaceAllString(out, "${1}X")
+	for line := range strings.Lines(generation.ReplaceAllString(Blocks(t, page, "", "text"), "${1}X")) {
 		// The trace of `bash -x` repeats the arguments of echo, so it does not count.
 		printed := regexp.MustCompile(`(?m)^([^+\n].*)?` + regexp.QuoteMeta(varying.ReplaceAllString(line, "")))
 		if !printed.MatchString(out) {

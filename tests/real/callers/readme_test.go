@@ -30,12 +30,10 @@ func TestReadme(t *testing.T) {
 	if !found {
 		t.Fatal("the README has no section Install")
 	}
-	out := followPages(t,
+	followPages(t,
 		netlab.WriteFile(t, fromInstall),
 		docs.Excerpt(t, containersPage, "## containerd"),
 		docs.Excerpt(t, installPage, "## Monitor it"))
-	// The operator's commands also succeed if they find nothing.
-	netlab.Contains(t, out, "inet 172.30.0.1/30", "\n172.30.0.2 via ", "\n-A MK-", "inet 10.66.0.")
 }
 
 // TestContainersPage also needs nerdctl.
@@ -46,7 +44,7 @@ func TestContainersPage(t *testing.T) {
 // followPages runs the commands of the pages, checks their output, and removes mknet. The first page must
 // install it, and start both services, because the private host has no systemd. It has no internet either, so the
 // packages and the image are prepared.
-func followPages(t *testing.T, pages ...string) (output string) {
+func followPages(t *testing.T, pages ...string) {
 	internet := netlab.Uplink(t, 1500)
 	bin := filepath.Dir(netlab.Program(t, "mknetd"))
 	s := session{dir: t.TempDir()}
@@ -94,8 +92,8 @@ left=$(find /usr/local/{,s}bin /usr/local/lib /usr/local/share /usr/lib/cni /opt
 	}
 	// The pages show the pool's first address, but each earlier example has used one.
 	printed := regexp.MustCompile(`10\.66\.0\.\d\b`).ReplaceAllString(string(out), "10.66.0.2")
+	printed = strings.ReplaceAll(printed, " \n", "\n") // ip ends a route with a space
 	for _, page := range pages {
 		docs.WantOutput(t, page, printed)
 	}
-	return printed
 }

@@ -5,6 +5,7 @@ package twokernel
 import (
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -12,17 +13,31 @@ import (
 	"mknet/tests/node/docs"
 )
 
+// The README's first command prints the lines that the page shows.
 func TestChildOfTheReadme(t *testing.T) {
+	const readme = "../../../README.md"
 	h := privateHost(t)
 	h.serve("mknetd")
-	blocks := docs.NotRun(t, "../../../README.md", "Run a job in a child kernel")
+	blocks := docs.NotRun(t, readme, "")
 	if len(blocks) != 1 {
 		t.Fatalf("the README has %d blocks for the child, want one", len(blocks))
 	}
-	const unresolved = 6 // curl's status
 	h.start(strings.NewReplacer(h.changes...).Replace(blocks[0]))
-	h.wait(unresolved, "the page of the site", "Could not resolve host: example.com",
-		"mknetd: denied:", "--allow example.com")
+	h.wait(0)
+
+	text, err := os.ReadFile(readme)
+	netlab.Must(t, err)
+	firstScreen, _, _ := strings.Cut(string(text), "\n## ")
+	want := docs.Blocks(t, netlab.WriteFile(t, firstScreen), "", "text")
+	// Two notes depend on the reader's machine: on its KVM, and on its secret variables.
+	got := h.do(`tr -d '\r' < child.log | grep -v -e 'the child is emulated' -e 'hidden from the '`)
+	// The job's output and errors are two streams, so their order can vary.
+	sorted := func(text string) []string {
+		return slices.Sorted(strings.SplitSeq(strings.TrimSpace(text), "\n"))
+	}
+	if !slices.Equal(sorted(got), sorted(want)) {
+		t.Errorf("the command prints:\n%s\nand the README shows:\n%s", got, want)
+	}
 }
 
 func TestJobsOfTheManual(t *testing.T) {
