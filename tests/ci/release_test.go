@@ -47,7 +47,7 @@ func TestReleaseIsBuiltOnlyAfterTheWholeGate(t *testing.T) {
 		{"an unlisted path", passedOnce + "touch new.go; commit;", gate + " dist", "race         passed", 0},
 		{"another Go", passedOnce + "GO=2", gate + " dist", "race         passed", 0},
 		{"the file of one part", passedOnce + "touch tests/real/systemd/a; commit;", always + "systemd", "", 0},
-		{"a page", passedOnce + "touch docs/a.md; commit;", always + "integration", "", 0},
+		{"a page", passedOnce + "touch docs/A.md; commit;", always + "integration", "", 0},
 		{"a played page", passedOnce + "touch docs/pods.md; commit;", always + "integration runtimes clusters", "", 0},
 		{"all anew", passedOnce + "AGAIN=1", gate + " dist", "race         passed", 0},
 		{"a failure anew", passedOnce + "AGAIN=1 AT=race DO=false", gate, "these failed: race", 1},
