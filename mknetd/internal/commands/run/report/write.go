@@ -51,7 +51,7 @@ func (r Report) JSON() string {
 }
 
 // FolderRule tells why a strict job cannot read a folder.
-const FolderRule = "the command sees only its project, and the folders into which a variable, a flag or git leads"
+const FolderRule = "the command sees only its project and the folders that it was given"
 
 // lines returns a line for the variables and files, and one for the folders, each with its flag.
 func (h Hidden) lines() (lines []string) {
@@ -69,7 +69,7 @@ func (h Hidden) lines() (lines []string) {
 			strings.Join(names, ", "), strings.Join(flags, " or ")))
 	}
 	if h.Folders {
-		lines = append(lines, FolderRule+". To show another one, add --show-secrets=PATH")
+		lines = append(lines, FolderRule+". For another one, add --show-secrets=PATH")
 	}
 	return lines
 }
