@@ -46,9 +46,6 @@ func TestPages(t *testing.T) {
 			defer cancel()
 			cmd := exec.CommandContext(ctx, "bash", "-euxo", "pipefail", "-c", commands)
 			cmd.Dir, cmd.WaitDelay = t.TempDir(), time.Second
-			if pageName(page) == "spec/runtime.md" { // it sends its reader there
-				cmd.Dir = repository + "/shim/examples"
-			}
 			out, err := cmd.CombinedOutput()
 			if err != nil {
 				t.Fatalf("%v\n%s", err, out)
