@@ -134,6 +134,9 @@ const maxLinks = 40
 
 // resolve follows the tree's links in path, as the child will.
 func (t *tree) resolve(path string) string {
+	if e := t.byPath[path]; e != nil && !e.isLink() {
+		return path
+	}
 	resolved := "/"
 	rest := strings.Split(path, "/")
 	for links := 0; len(rest) > 0; {

@@ -2,12 +2,12 @@ package initrd
 
 import (
 	"bufio"
-	"compress/gzip"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 
+	"github.com/klauspost/compress/gzip"
 	"golang.org/x/sys/unix"
 )
 
@@ -61,7 +61,8 @@ func (a *Archive) writeAt(out io.Writer, start int64) error {
 		}
 		return buffer.Flush()
 	}
-	compressor := gzip.NewWriter(buffer)
+	// More kernels unpack gzip than zstd. The default level saves a seventh of the size, and takes three times as long.
+	compressor, _ := gzip.NewWriterLevel(buffer, gzip.BestSpeed) // the level is valid
 	if err := writeNewc(compressor, a.tree.entries); err != nil {
 		return err
 	}
