@@ -4,12 +4,12 @@ import (
 	"bufio"
 	"bytes"
 	"compress/bzip2"
-	"compress/gzip"
 	"io"
 	"os"
 	"path"
 	"strconv"
 
+	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
 	"github.com/pierrec/lz4/v4"
 	"github.com/ulikunitz/xz"
@@ -42,7 +42,7 @@ func HasAgent(file string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	found, plainBytes := findAgent(bytes.NewReader(data))
+	found, _, plainBytes := findAgent(bytes.NewReader(data))
 	for magic, open := range decompressors {
 		for rest := data[plainBytes:]; !found; rest = rest[1:] {
 			at := bytes.Index(rest, []byte(magic))
@@ -50,29 +50,37 @@ func HasAgent(file string) (bool, error) {
 				break
 			}
 			rest = rest[at:]
-			if archive, err := open(bytes.NewReader(rest)); err == nil { // other data may look like a magic number
-				found, _ = findAgent(archive)
+			archive, err := open(bytes.NewReader(rest))
+			if err != nil { // other data may look like a magic number
+				continue
+			}
+			var lastHeader int
+			found, lastHeader, _ = findAgent(archive)
+			if magic == newcMagic { // each of its entries has the magic number, and would start the search again
+				rest = rest[lastHeader:]
 			}
 		}
 	}
 	return found, nil
 }
 
-// findAgent reads plain archives up to the agent, or to the first other byte. It returns how many bytes it has passed.
-func findAgent(archives io.Reader) (found bool, passed int) {
+// findAgent reads plain archives up to the agent, or to the first other byte. It returns the offset of the last
+// header, and how many bytes it has passed.
+func findAgent(archives io.Reader) (found bool, lastHeader, passed int) {
 	in := bufio.NewReader(archives)
 	for {
 		header, _ := in.Peek(newcHeaderBytes) // the checks below refuse a short one
 		skip := 1                             // a zero that pads an entry or an archive
 		if len(header) == 0 || header[0] != 0 {
 			if len(header) < newcHeaderBytes || !bytes.HasPrefix(header, []byte(newcMagic)) {
-				return false, passed
+				return false, lastHeader, passed
 			}
+			lastHeader = passed
 			fileBytes := hexField(header[newcFileSizeAt:])
 			nameEnd := newcHeaderBytes + hexField(header[newcNameSizeAt:])
 			entry, err := in.Peek(nameEnd)
 			if err == nil && path.Join("/", string(entry[newcHeaderBytes:])) == childboot.Agent+"\x00" {
-				return true, passed
+				return true, lastHeader, passed
 			}
 			skip = nameEnd + int(padding(int64(nameEnd))) + fileBytes
 		}

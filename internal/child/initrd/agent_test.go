@@ -24,6 +24,8 @@ func TestHasAgent(t *testing.T) {
 	check(t, writer.Apply(lz4.LegacyOption(true))) // the kernel's form
 	_, err := writer.Write(plain)
 	check(t, errors.Join(err, writer.Close()))
+	var many bytes.Buffer // a search from each of these entries would exceed the timeout of go test
+	check(t, writeNewc(&many, slices.Repeat([]*entry{directoryEntry("/d")}, 200_000)))
 	for name, c := range map[string]struct {
 		data []byte
 		want bool
@@ -36,6 +38,8 @@ func TestHasAgent(t *testing.T) {
 		"behind another archive":    {slices.Concat(packed("zstd", foreign), make([]byte, 7), appended), true},
 		"lz4":                       {inLZ4.Bytes(), true},
 		"plain behind a packed one": {slices.Concat(packed("gzip", foreign), make([]byte, 4), plain), true},
+		"behind many plain entries": {slices.Concat(packed("gzip", foreign), many.Bytes(), appended), true},
+		"many plain entries":        {slices.Concat(packed("gzip", foreign), many.Bytes()), false},
 		"only as a file":            {nested, false},
 		"cut short":                 {plain[:200], false},
 		"another archive":           {foreign, false},
