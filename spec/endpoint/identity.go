@@ -44,7 +44,7 @@ func (g Generation) MarshalText() ([]byte, error) {
 	if g.IsZero() {
 		return nil, nil
 	}
-	return []byte(g.String()), nil
+	return hex.AppendEncode(nil, g[:]), nil
 }
 
 // UnmarshalText reads the output of MarshalText.

@@ -48,6 +48,9 @@ func ASCII(s string) string {
 
 // escape writes invalid bytes, and the characters that it must not keep, as Go does.
 func escape(s string, keep func(rune) bool) string {
+	if !strings.ContainsFunc(s, func(c rune) bool { return c < ' ' || c > '~' }) {
+		return s
+	}
 	var out strings.Builder
 	for char := range strings.SplitSeq(s, "") {
 		c, _ := utf8.DecodeRuneInString(char)
@@ -62,9 +65,15 @@ func escape(s string, keep func(rune) bool) string {
 // Domain writes unusual bytes of a guest's name as in zone files (RFC 1035 section 5.1). The
 // result is one word, and means nothing to a terminal, to HTML or in a policy.
 func Domain(name string) string {
+	isUnusual := func(c rune) bool {
+		return !('a' <= c && c <= 'z' || '0' <= c && c <= '9' || c == '.' || c == '-' || c == '_')
+	}
+	if !strings.ContainsFunc(name, isUnusual) {
+		return name
+	}
 	var b strings.Builder
 	for _, c := range []byte(name) {
-		if 'a' <= c && c <= 'z' || '0' <= c && c <= '9' || c == '.' || c == '-' || c == '_' {
+		if !isUnusual(rune(c)) {
 			b.WriteByte(c)
 		} else {
 			fmt.Fprintf(&b, `\%03d`, c)

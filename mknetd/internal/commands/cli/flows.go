@@ -133,7 +133,7 @@ func (p *Program) warnOfGap(ctx context.Context, c *client.Client, req specapi.F
 }
 
 func (p *Program) showFlows(ctx context.Context, c *client.Client, req specapi.FlowRequest, form output) error {
-	out, away, shown := bufio.NewWriter(p.Stdout), false, 0
+	out, away, shown := bufio.NewWriterSize(p.Stdout, 64<<10), false, 0
 	hinted, ended, lines := false, false, new(summary.Stream)
 	onlyDenied := req.Verdict == specapi.FlowDenied && !form.isData()
 	if onlyDenied { // only the allowed queries show which denials are search domains
@@ -146,8 +146,8 @@ func (p *Program) showFlows(ctx context.Context, c *client.Client, req specapi.F
 				if onlyDenied {
 					next = summary.Denials(next)
 				}
-				shown += len(next)
-				for _, line := range next {
+				for line := range next {
+					shown++
 					fmt.Fprintln(out, flowLine(line, form, req.Endpoint == "" || page.Replicas))
 				}
 			} else if err := writeStream(out, form, page.Flows...); err != nil {

@@ -96,12 +96,17 @@ func writeStream[T any](w io.Writer, o output, items ...T) (err error) {
 // writeJSON also escapes DEL, C1 controls and the like. JSON allows them, but a terminal obeys
 // them, and the YAML parser refuses them.
 func writeJSON(w io.Writer, v any, indent string) error {
-	var plain, escaped bytes.Buffer
+	var plain bytes.Buffer
 	encoder := json.NewEncoder(&plain)
 	encoder.SetIndent("", indent)
 	if err := encoder.Encode(v); err != nil {
 		return err
 	}
+	if !slices.ContainsFunc(plain.Bytes(), func(c byte) bool { return c > '~' }) {
+		_, err := plain.WriteTo(w)
+		return err
+	}
+	var escaped bytes.Buffer
 	for _, c := range plain.String() {
 		if c > '~' && c <= 0xffff && !strconv.IsPrint(c) {
 			fmt.Fprintf(&escaped, `\u%04x`, c)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"slices"
 
 	"mknet/mknetd/internal/flows/suggest"
 	specapi "mknet/spec/api"
@@ -15,12 +16,13 @@ import (
 )
 
 // AllFlows returns the records of all pages.
-func AllFlows(ctx context.Context, c *client.Client, req specapi.FlowRequest) (flows []specapi.Flow, err error) {
-	err = c.Flows(ctx, req, func(page specapi.FlowPage) error {
-		flows = append(flows, page.Flows...)
+func AllFlows(ctx context.Context, c *client.Client, req specapi.FlowRequest) ([]specapi.Flow, error) {
+	var pages [][]specapi.Flow
+	err := c.Flows(ctx, req, func(page specapi.FlowPage) error {
+		pages = append(pages, page.Flows)
 		return nil
 	})
-	return flows, err
+	return slices.Concat(pages...), err
 }
 
 // PrintSuggestion prints a policy that allows these flows.

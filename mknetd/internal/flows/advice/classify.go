@@ -26,12 +26,14 @@ func classify(w Workload) classified {
 		found:    map[string]bool{},
 		reached:  map[string]bool{},
 	}
-	var hellos summary.Hellos
-	known, flows := w.splitKnown(append(hellos.Next(w.Flows), hellos.Rest()...))
-	c.Known = known
+	flows := summary.Settled(w.Flows)
 	type question struct{ name, kind string }
 	answered := map[question]bool{}
+	allowed := 0
 	for _, f := range flows {
+		if f.Verdict == api.FlowAllowed && (w.Learns || f.Note != api.FlowAudited) {
+			allowed++
+		}
 		if f.Verdict == api.FlowAllowed && f.Protocol == api.FlowDNS {
 			answered[question{f.Name, f.QueryType}] = f.Note != api.FlowNotFound // it follows the query's own record
 		} else if f.Verdict == api.FlowAllowed && f.Name != "" {
@@ -41,8 +43,17 @@ func classify(w Workload) classified {
 	for q, exists := range answered {
 		c.found[q.name] = c.found[q.name] || exists // some servers deny a name for one type
 	}
+	c.Allowed = slices.Grow(c.Allowed, allowed)
+	c.Missed = slices.Grow(c.Missed, len(flows)-allowed)
 	for _, f := range flows {
+		// A known connection that has reached a real address stays, so that the report hides no traffic.
+		known := w.IsKnown(f)
+		if known && f.Verdict != api.FlowDenied && f.Protocol == api.FlowDNS && f.Note == api.FlowAudited {
+			f.Note = "" // it only tries a search domain or a service
+		}
 		switch audited := !w.Learns && f.Note == api.FlowAudited; {
+		case known && f.Verdict == api.FlowDenied:
+			c.Known = append(c.Known, f)
 		case c.isSearch(f), f.Note == api.FlowFailed:
 		case f.Verdict == api.FlowAllowed && c.isGateway(f.Peer): // the relay counts these
 		case f.Note == api.FlowNotFound: // no row of its own, but both tables need it to fold search domains

@@ -18,6 +18,9 @@ func (w Workload) IsKnown(f api.Flow) bool {
 	if strings.HasPrefix(f.Entry, allowlist.DenialMark) { // it may be younger than w.Deny
 		return true
 	}
+	if len(w.Deny) == 0 {
+		return false
+	}
 	if f.Protocol == api.FlowDNS {
 		return slices.ContainsFunc(w.meantNames(f.Name), func(name string) bool {
 			return w.Deny.Has(allowlist.Lookup(name))
@@ -46,25 +49,6 @@ func (w Workload) meantNames(asked string) []string {
 
 func cutSearch(name, domain string) (string, bool) {
 	return strings.CutSuffix(name, "."+strings.ToLower(strings.TrimSuffix(domain, ".")))
-}
-
-// splitKnown takes the known denials out of the records. A connection that has reached a real
-// address stays, so that the report hides no traffic.
-func (w Workload) splitKnown(flows []api.Flow) (known, others []api.Flow) {
-	for _, f := range flows {
-		switch {
-		case !w.IsKnown(f):
-			others = append(others, f)
-		case f.Verdict == api.FlowDenied:
-			known = append(known, f)
-		case f.Protocol == api.FlowDNS && f.Note == api.FlowAudited: // it only tries a search domain or a service
-			f.Note = ""
-			others = append(others, f)
-		default:
-			others = append(others, f)
-		}
-	}
-	return known, others
 }
 
 func (w Workload) lists(name string) bool { return allowlist.Lookup(name).MetBy(w.Spec.Egress) }

@@ -1,12 +1,16 @@
 package advice
 
 import (
+	"math/rand/v2"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
 	"mknet/mknetd/internal/flows/summary"
+	"mknet/spec/allowlist"
 	"mknet/spec/api"
+	"mknet/spec/policy"
 )
 
 func TestOneNoteForPortsWithoutACheck(t *testing.T) {
@@ -53,6 +57,31 @@ func TestProxies(t *testing.T) {
 	} {
 		if got := append(Proxies([]string{pair}, nil), Proxy{})[0].Host; got != want {
 			t.Errorf("%s names the proxy %q, want %q", pair, got, want)
+		}
+	}
+}
+
+func TestNoteNamesTheFirstEntriesOfAScan(t *testing.T) {
+	peers := []policy.Peer{
+		{Domain: "*.a.test"}, // no entry can have it
+		{Domain: "1.test", Private: true},
+		{Domain: "1.test"},
+		{CIDR: netip.MustParsePrefix("192.0.2.1/32")},
+		{CIDR: netip.MustParsePrefix("2001:db8::1/128")},
+	}
+	random := rand.New(rand.NewPCG(1, 2))
+	for range 100 {
+		var needs []allowlist.Need
+		var want []string
+		some := peers[random.IntN(len(peers)):]
+		for range 40 {
+			n := allowlist.Need{Peer: some[random.IntN(len(some))], Protocol: policy.TCP, Port: 1 + uint16(random.IntN(30))}
+			needs = append(needs, n)
+			want = append(want, n.Entry())
+		}
+		want = slices.Compact(slices.Sorted(slices.Values(append(want, ""))))[1:6]
+		if got := UncheckedNote(needs); !strings.Contains(got[0], " for "+strings.Join(want, ", ")+", ...") {
+			t.Fatalf("got %q, want the entries %q", got, want)
 		}
 	}
 }

@@ -124,7 +124,7 @@ const (
 	traceByte                        = 1
 )
 
-var notes = map[flowring.Note]string{
+var notes = [threeBits + 1]string{
 	flowring.NotFound: api.FlowNotFound, flowring.TooSoon: api.FlowsTooFast,
 	flowring.Alias: api.FlowAlias, flowring.Audited: api.FlowAudited, flowring.Failed: api.FlowFailed,
 }

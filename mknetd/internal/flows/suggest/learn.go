@@ -46,6 +46,7 @@ func (p *Policy) egressNeeds() (needs []allowlist.Need) {
 			continue
 		}
 		peer := policy.Peer{Domain: t.peer.Domain, Private: t.peer.Private, CIDR: t.peer.CIDR}
+		needs = slices.Grow(needs, len(ports))
 		for port := range ports {
 			needs = append(needs, allowlist.Need{Peer: peer, Protocol: t.protocol, Port: port})
 		}

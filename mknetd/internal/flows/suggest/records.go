@@ -73,8 +73,7 @@ func read(flows []api.Flow, o Options) *reader {
 	if o.WithDenied {
 		r.adviser = advice.New(advice.Workload{Flows: flows})
 	}
-	var hellos summary.Hellos
-	r.add(append(hellos.Next(flows), hellos.Rest()...))
+	r.add(summary.Settled(flows))
 	for name, found := range r.asked {
 		if found > 0 {
 			r.rules.Allow(api.Flow{Protocol: api.FlowDNS, Name: name})
@@ -84,7 +83,7 @@ func read(flows []api.Flow, o Options) *reader {
 }
 
 func (r *reader) add(flows []api.Flow) {
-	var others []api.Flow
+	others := make([]api.Flow, 0, len(flows))
 	for _, f := range flows {
 		switch {
 		case f.Verdict == api.FlowsLost:
@@ -101,7 +100,7 @@ func (r *reader) add(flows []api.Flow) {
 			others = append(others, f)
 		}
 	}
-	for _, l := range summary.Group(others) {
+	for l := range summary.Group(others) {
 		if !r.allow(l) {
 			r.leaveOut(l.Flow)
 		}

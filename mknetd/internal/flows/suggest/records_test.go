@@ -124,3 +124,14 @@ ingress:
 		t.Errorf("got (%v)\n%s", err, text)
 	}
 }
+
+func BenchmarkPortScan(b *testing.B) {
+	flows := make([]api.Flow, 60_000)
+	for i := range flows {
+		flows[i] = api.Flow{Verdict: api.FlowDenied, Direction: "egress", Protocol: "tcp", Port: uint16(1 + i)}
+		flows[i].Peer = netip.MustParseAddr("192.0.2.1")
+	}
+	for b.Loop() {
+		From(flows, Options{WithDenied: true})
+	}
+}

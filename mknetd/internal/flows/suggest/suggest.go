@@ -97,10 +97,12 @@ func (p *Policy) add(t target, port uint16) bool {
 	if p.ports == nil {
 		p.ports = map[target]map[uint16]bool{}
 	}
-	if p.ports[t] == nil {
-		p.ports[t] = map[uint16]bool{}
+	ports := p.ports[t]
+	if ports == nil {
+		ports = map[uint16]bool{}
+		p.ports[t] = ports
 	}
-	p.ports[t][port] = true
+	ports[port] = true
 	return true
 }
 

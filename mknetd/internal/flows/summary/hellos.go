@@ -25,14 +25,19 @@ type Hellos struct {
 	unsure      bool                    // after that, a hello has found no record to replace
 }
 
-// Next returns the records of a page that no later one can replace.
-func (h *Hellos) Next(flows []api.Flow) (settled []api.Flow) {
+// Settled returns the records with one for each connection. The result may be flows itself.
+func Settled(flows []api.Flow) []api.Flow {
+	if !slices.ContainsFunc(flows, func(f api.Flow) bool { return f.TLS || f.HTTP }) {
+		return flows
+	}
+	var h Hellos
+	settled := make([]api.Flow, 0, len(flows))
 	for i := range flows {
 		if f := h.add(&flows[i]); f != nil {
 			settled = append(settled, *f)
 		}
 	}
-	return settled
+	return append(settled, h.Rest()...)
 }
 
 // add returns the record that f settles, or nil.

@@ -4,6 +4,7 @@ package summary
 
 import (
 	"cmp"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -28,6 +29,7 @@ type Line struct {
 	// with each of them, in vain.
 	Searched []string
 
+	first    int    // index of the first query among the records
 	notFound bool   // the server knows no such name
 	refused  []Line // the denied lookups among Searched
 }
@@ -37,24 +39,33 @@ const onlySearched = "searched"
 
 // Denials returns the lines of denied and lost records. If an allowed name was denied with some
 // search domains, these denials share a line.
-func Denials(lines []Line) (kept []Line) {
-	for _, l := range lines {
-		if l.Verdict != api.FlowAllowed {
-			kept = append(kept, l)
-			continue
+func Denials(lines iter.Seq[Line]) iter.Seq[Line] {
+	return func(yield func(Line) bool) {
+		for l := range lines {
+			denials := []Line{l}
+			if l.Verdict == api.FlowAllowed {
+				denials = l.deniedSearches()
+			}
+			for _, denial := range denials {
+				if !yield(denial) {
+					return
+				}
+			}
 		}
-		if l.refused == nil || l.notFound || !strings.Contains(l.Name, ".") { // the program may need the longer name
-			kept = append(kept, l.refused...)
-			continue
-		}
-		shared := Line{Flow: l.refused[0].Flow}
-		shared.Name, shared.Note = l.Name, onlySearched
-		for _, r := range l.refused {
-			shared.Queries, shared.Searched = shared.Queries+r.Queries, include(shared.Searched, strings.TrimPrefix(r.Name, l.Name))
-		}
-		kept = append(kept, shared)
 	}
-	return kept
+}
+
+func (l *Line) deniedSearches() []Line {
+	if l.refused == nil || l.notFound || !strings.Contains(l.Name, ".") { // the program may need the longer name
+		return l.refused
+	}
+	shared := Line{Flow: l.refused[0].Flow}
+	shared.Name, shared.Note = l.Name, onlySearched
+	for _, r := range l.refused {
+		shared.Queries += r.Queries
+		shared.Searched = include(shared.Searched, strings.TrimPrefix(r.Name, l.Name))
+	}
+	return []Line{shared}
 }
 
 // subject is a name of one endpoint.
@@ -78,14 +89,34 @@ func lookupOf(f api.Flow) lookup {
 	return l
 }
 
-// Group returns the lines for some records, in their order.
-func Group(flows []api.Flow) (lines []Line) {
+// Group yields the lines for some records, in their order. It copies only lookups, because a scan has many flows.
+func Group(flows []api.Flow) iter.Seq[Line] {
+	return func(yield func(Line) bool) {
+		lookups := groupQueries(flows)
+		for i := range flows {
+			line := Line{Flow: flows[i]}
+			if len(lookups) > 0 && lookups[0].first == i {
+				line = lookups[0]
+				lookups = lookups[1:]
+			} else if isQuery(&flows[i]) {
+				continue
+			}
+			if !yield(line) {
+				return
+			}
+		}
+	}
+}
+
+func isQuery(f *api.Flow) bool { return f.Protocol == api.FlowDNS && f.Verdict != api.FlowsLost }
+
+func groupQueries(flows []api.Flow) (lines []Line) {
 	latest := map[lookup]int{}
-	for _, f := range flows {
-		if f.Protocol != api.FlowDNS || f.Verdict == api.FlowsLost {
-			lines = append(lines, Line{Flow: f})
+	for i := range flows {
+		if !isQuery(&flows[i]) {
 			continue
 		}
+		f := flows[i]
 		at, known := latest[lookupOf(f)]
 		switch {
 		case f.Note == api.FlowNotFound: // the end of a query, and not another one
@@ -96,19 +127,18 @@ func Group(flows []api.Flow) (lines []Line) {
 			lines[at].Queries++
 		default:
 			latest[lookupOf(f)] = len(lines)
-			lines = append(lines, Line{Flow: f, Queries: 1})
+			lines = append(lines, Line{Flow: f, Queries: 1, first: i})
 		}
 	}
 	return foldSearches(lines)
 }
 
 // foldSearches moves a failed lookup into the line of the shortest name that it begins with.
-func foldSearches(lines []Line) (kept []Line) {
+func foldSearches(lines []Line) []Line {
 	places := map[subject][]int{}
 	for i, l := range lines {
-		if s := lookupOf(l.Flow).subject; l.Queries > 0 {
-			places[s] = append(places[s], i)
-		}
+		s := subject{l.Generation, l.Name}
+		places[s] = append(places[s], i)
 	}
 	base := func(l Line) int {
 		for end := range len(l.Name) {
@@ -127,7 +157,7 @@ func foldSearches(lines []Line) (kept []Line) {
 	}
 	folded := make([]bool, len(lines))
 	for i, l := range lines {
-		if l.Queries == 0 || l.Verdict != api.FlowDenied && !l.notFound || l.Searched != nil {
+		if l.Verdict != api.FlowDenied && !l.notFound || l.Searched != nil {
 			continue
 		}
 		if at := base(l); at >= 0 && !folded[at] {
@@ -138,6 +168,7 @@ func foldSearches(lines []Line) (kept []Line) {
 			}
 		}
 	}
+	kept := lines[:0]
 	for i, l := range lines {
 		if !folded[i] {
 			kept = append(kept, l)
@@ -160,22 +191,32 @@ func include(list []string, texts ...string) []string {
 type Stream struct{ shown map[lookup]time.Time }
 
 // Next is like Group, but leaves out the lookups that an earlier page has just shown.
-func (s *Stream) Next(flows []api.Flow) []Line {
-	if len(flows) == 0 {
-		return nil
-	}
+func (s *Stream) Next(flows []api.Flow) iter.Seq[Line] {
 	if s.shown == nil {
 		s.shown = map[lookup]time.Time{}
 	}
-	maps.DeleteFunc(s.shown, func(_ lookup, at time.Time) bool { return flows[0].Time.Sub(at) >= repeatTime })
-	return slices.DeleteFunc(Group(flows), func(l Line) bool {
-		repeats := l.Queries > 0
-		for _, suffix := range append([]string{""}, l.Searched...) {
-			key := lookupOf(l.Flow)
-			if key.name += suffix; l.Queries > 0 && l.Time.Sub(s.shown[key]) >= repeatTime {
-				s.shown[key], repeats = l.Time, false
+	if len(flows) > 0 {
+		maps.DeleteFunc(s.shown, func(_ lookup, at time.Time) bool { return flows[0].Time.Sub(at) >= repeatTime })
+	}
+	return func(yield func(Line) bool) {
+		for l := range Group(flows) {
+			isNew := l.Queries == 0 || s.markShown(l)
+			if isNew && !yield(l) {
+				return
 			}
 		}
-		return repeats
-	})
+	}
+}
+
+// markShown notes the names of a lookup. It returns false if each of them was just shown.
+func (s *Stream) markShown(l Line) (isNew bool) {
+	for _, suffix := range append([]string{""}, l.Searched...) {
+		key := lookupOf(l.Flow)
+		key.name += suffix
+		if l.Time.Sub(s.shown[key]) >= repeatTime {
+			s.shown[key] = l.Time
+			isNew = true
+		}
+	}
+	return isNew
 }

@@ -37,7 +37,7 @@ func TestLines(t *testing.T) {
 		var s Stream
 		got := ""
 		for page := range strings.SplitSeq(pages, "|") {
-			for _, l := range s.Next(queries(page)) {
+			for l := range s.Next(queries(page)) {
 				got += l.Name + Remarks(l.Note, l.Searched) + ";"
 			}
 		}
@@ -55,7 +55,7 @@ func TestDenials(t *testing.T) {
 		"0 deny A db.lan, 0 allow A db":                                                    "db.lan;",
 	} {
 		got := ""
-		for _, l := range Denials(Group(queries(records))) {
+		for l := range Denials(Group(queries(records))) {
 			if got += l.Name + Remarks(l.Note, l.Searched) + ";"; l.Verdict != api.FlowDenied {
 				t.Errorf("%s: %s has the verdict %s", records, l.Name, l.Verdict)
 			}

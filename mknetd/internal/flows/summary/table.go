@@ -77,7 +77,7 @@ func (t *Table) Add(flows []api.Flow) {
 	if t.onlyDenied {
 		lines = Denials(lines)
 	}
-	for _, l := range lines {
+	for l := range lines {
 		t.countLookup(l)
 	}
 }

@@ -86,7 +86,7 @@ const maxCures = 8
 
 func findCures(adviser *advice.Adviser) map[string][]string {
 	cures := map[string][]string{}
-	for _, line := range summary.Group(adviser.Missed) {
+	for line := range summary.Group(adviser.Missed) {
 		need, ok := adviser.Cure(line)
 		if !ok {
 			continue
