@@ -104,16 +104,16 @@ func checkClosed(entry Grant, before, after []Grant, denials Denials) error {
 	wider := slices.IndexFunc(after, opens)
 	switch near := within(before, entry); {
 	case wider >= 0 && denial == "":
-		return fmt.Errorf("%s stays open, because the policy allows %s: revoke that, or use mknetd policy deny",
+		return fmt.Errorf("%s stays open, because the policy allows %s: revoke that, or deny the entry",
 			entry, after[wider])
 	case slices.ContainsFunc(before, isEntry), wider < 0 && slices.ContainsFunc(before, opens):
 		return nil
 	case denial != "":
-		return fmt.Errorf("%s is not allowed, but denied. To open it, use revoke --deny %s", entry, denial[len(DenialMark):])
+		return fmt.Errorf("%s is not allowed, but denied. To open it, revoke '%s'", entry, denial)
 	case near != "":
 		return fmt.Errorf("%s is not in the policy, which has %s", entry, near)
 	}
-	return fmt.Errorf("%s is not in the policy (see mknetd policy show)", entry)
+	return fmt.Errorf("%s is not in the policy", entry)
 }
 
 // within names the first grants for the peers of some entries, or for parts of these peers.

@@ -19,7 +19,7 @@ func (e *Engine) Usage(ctx context.Context, sel api.Selector) (traffic api.Traff
 	}
 	if errors.Is(err, os.ErrNotExist) {
 		return traffic, api.Retryablef(api.Unavailable,
-			"endpoint %s: the eBPF data path is not open (see mknetd doctor)", ep.Generation)
+			"endpoint %s: the eBPF data path is not open", ep.Generation)
 	}
 	if api.CodeOf(err) == api.NotFound {
 		if bill, found := e.store.Bills().Find(sel); found {

@@ -23,7 +23,7 @@ func (m *Manager) CheckChange(ep endpoint.Endpoint, c lists.Change) error {
 			"and a child or micro-VM with allow and revoke", ep.Attachment)
 	case c.Resets && hasOnlyRuntimePolicy(ep):
 		return api.Errorf(api.FailedPrecondition, "remove would also end the policy that the runtime has passed, and the "+
-			"network has none. Use mknetd policy set; with egressDefault: allow, that opens every site")
+			"network has none. Use set instead; with egressDefault: allow, that opens every site")
 	case c.Action == api.ListRevoke:
 		return m.checkGroups(ep, allowlist.Grants(c.Rules()...))
 	case len(c.Entries.Denials) > 0 && c.OnlyCloses() && ep.Policy == "" && m.enforcer.HasList(m.enforcedEndpoint(ep)):
@@ -51,7 +51,7 @@ func (m *Manager) checkGroups(ep endpoint.Endpoint, entries []allowlist.Grant) e
 	for _, group := range m.rules.Set().Groups(policydir.Subject(ep)) {
 		for _, g := range allowlist.Grants(group.Spec.Egress...) {
 			if i := slices.IndexFunc(entries, g.Opens); i >= 0 {
-				return api.Errorf(api.FailedPrecondition, "%s stays open, because %s allows %s: use mknetd policy deny",
+				return api.Errorf(api.FailedPrecondition, "%s stays open, because %s allows %s: deny it instead",
 					entries[i], group.Key(), g)
 			}
 		}

@@ -17,7 +17,7 @@ import (
 const (
 	longestWait  = 10 * time.Second
 	cursorFormat = "%x-%d" // the endpoint's ID, 0 or replicas, and the position
-	howToRecord  = "give it a policy with `mknetd policy set`, or configure `flows.record: all` and restart mknetd"
+	howToRecord  = "give it a list or a policy, or configure `flows.record: all` and restart mknetd"
 )
 
 // Page answers a request. existing lists the node's endpoints.
@@ -136,7 +136,7 @@ func find(name string, live []endpoint.Endpoint, logs map[uint64]*endpointLog) (
 		return replicas, nil
 	}
 	if deleted = endpoint.Find(deleted, name); len(deleted) == 0 {
-		return 0, api.Errorf(api.NotFound, "%.200q: is no endpoint, and no deleted one with flow records (see `mknetd endpoints`)", name)
+		return 0, api.Errorf(api.NotFound, "%.200q: is no endpoint, and no deleted one with flow records", name)
 	}
 	otherLink := func(ep endpoint.Endpoint) bool {
 		engine, _, _ := strings.Cut(ep.Network, "-")

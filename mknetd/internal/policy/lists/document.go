@@ -64,4 +64,4 @@ func (p Part) OnlyDenies() bool {
 
 // ErrOnlyDenies is the error if such a policy would replace a list or another policy.
 var ErrOnlyDenies = errors.New("a policy with only the key deny would open all else: " +
-	"use mknetd policy deny to add its denials, or add egressDefault")
+	"add its denials to the list as deny entries, or add egressDefault")

@@ -179,11 +179,11 @@ func (l *List) publish(c Change, before Part, edit func(held, named localports.S
 func (l *List) revoke(c Change, before Part) (warnings []string, _ error) {
 	rules := c.Rules()
 	if len(rules) > 0 && before.mode() != api.ListEnforce {
-		return nil, errors.New("no list is enforced, so there is nothing to revoke: use mknetd policy enforce, or deny")
+		return nil, errors.New("no list is enforced, so there is nothing to revoke: enforce the list, or deny the entry")
 	}
 	absent := allowlist.Set{HostPorts: c.Entries.HostPorts, Denials: c.Entries.Denials}.Beyond(before.Entries)
 	if !absent.IsZero() {
-		return nil, fmt.Errorf("%s is not in the list (see mknetd policy show)", absent.Words()[0])
+		return nil, fmt.Errorf("%s is not in the list", absent.Words()[0])
 	}
 	was := l.withNeighbours(policy.SecurityGroupSpec{Egress: before.held().Rules}).Egress
 	l.remove(c, before)

@@ -13,7 +13,7 @@ import (
 )
 
 var errEndsList = errors.New("this policy says nothing about egress, so it would end the list and open every site. " +
-	"To keep the list, add your rules to the output of mknetd policy show. To end it, add egressDefault: allow")
+	"To keep the list, add your rules to a copy of it. To end it, add egressDefault: allow")
 
 // set replaces the entries and the egress rules. It keeps the denials, because only revoke ends them.
 func (l *List) set(c Change, before Part) error {

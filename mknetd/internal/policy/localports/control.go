@@ -89,8 +89,8 @@ func Follow(ep endpoint.Endpoint, ports api.LocalPorts) (before api.LocalPorts, 
 
 // Call asks the job of an endpoint. The error is UNSUPPORTED if no job takes requests for it.
 func Call(ep endpoint.Endpoint, action Action, ports api.LocalPorts) (reply Reply, _ error) {
-	noJob := api.Errorf(api.Unsupported, "endpoint %s: ports of localhost can change only in a running job of "+
-		"mknetd run or child run", ep.Attachment)
+	noJob := api.Errorf(api.Unsupported, "endpoint %s: ports of localhost can change only in a running job",
+		ep.Attachment)
 	conn, err := net.DialUnix("unix", nil, Address(ep.Generation))
 	if errors.Is(err, unix.ECONNREFUSED) {
 		return reply, noJob
@@ -107,7 +107,7 @@ func Call(ep endpoint.Endpoint, action Action, ports api.LocalPorts) (reply Repl
 	}
 	if err := Exchange(conn, Request{action, ports}, &reply); err != nil {
 		return reply, api.Retryablef(api.Unavailable,
-			"endpoint %s: its job has not replied, so check its ports with mknetd policy show: %v", ep.Attachment, err)
+			"endpoint %s: its job has not replied, so check its ports: %v", ep.Attachment, err)
 	}
 	if reply.Refusal != "" {
 		return reply, api.Errorf(api.FailedPrecondition, "%s", reply.Refusal)

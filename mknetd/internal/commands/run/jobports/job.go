@@ -189,7 +189,7 @@ func (j *Job) revoke(s localports.Set) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if s.Auto && !j.publisher.runs() {
-		return errors.New("-p auto is not on (see mknetd policy show)")
+		return errors.New("the job does not publish auto")
 	}
 	autoStays := j.publisher.runs() && !s.Auto
 	named, automatic := j.relay.Ports()
@@ -197,10 +197,10 @@ func (j *Job) revoke(s localports.Set) error {
 	for _, port := range ports {
 		word := localports.Words(localports.Set{Ports: []loopback.Port{port}}.Text())
 		if !slices.Contains(named, port) && !slices.Contains(automatic, port) {
-			return fmt.Errorf("%s is not open (see mknetd policy show)", word)
+			return fmt.Errorf("%s is not open", word)
 		}
 		if autoStays && port.CanBeAutomatic() {
-			return fmt.Errorf("%s stays open, because the job has -p auto: revoke that too", word)
+			return fmt.Errorf("%s stays open, because the job publishes auto: revoke that too", word)
 		}
 	}
 	if s.Auto {
