@@ -26,11 +26,18 @@ func ExampleClient_Provision() {
 	request := api.ProvisionRequest{Sandbox: sandbox}
 	request.Attachment = endpoint.Attachment{Network: "vms", ContainerID: "web", IfName: "eth0"}
 	request.RequestID = sandbox.Generation // a repeated call gets the same endpoint
+	request.List = api.RuntimePart{Entries: []string{"example.org"}}.List()
 	made, err := mknetd.Provision(context.Background(), request)
 	if err != nil {
 		log.Fatal(err)
 	}
 	fmt.Println("the child's address is", made.Endpoint.Address)
+
+	// One call replaces the list, the ports and the limit.
+	part := api.RuntimePart{Entries: []string{"example.com"}, Bandwidth: &endpoint.Bandwidth{EgressRate: 10e6}}
+	if _, err := mknetd.SetRuntimePart(context.Background(), made.Endpoint.Generation, part); err != nil {
+		log.Fatal(err)
+	}
 
 	release := api.ReleaseRequest{Generation: made.Endpoint.Generation, Sandbox: sandbox}
 	if _, err := mknetd.Release(context.Background(), release); err != nil {

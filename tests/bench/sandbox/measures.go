@@ -148,7 +148,8 @@ func (n *node) fill(count int, s report.Sample) error {
 }
 
 func (n *node) setOne(int) error {
-	_, err := n.client.SetEndpointPolicy(context.Background(), n.filled[rand.N(len(n.filled))], uniquePolicy())
+	req := api.ListRequest{Action: api.ListSet, Policy: uniquePolicy()}
+	_, err := n.client.ChangeEndpointList(context.Background(), n.filled[rand.N(len(n.filled))], req)
 	return err
 }
 

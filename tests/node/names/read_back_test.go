@@ -169,7 +169,7 @@ func (b *box) wantEqualCopies() {
 			if got := other.rights(); got != want {
 				t.Errorf("%s through %s:\n%s\ngot  %s\nwant %s", name, way, form.text, got, want)
 			}
-			_, err := l.Client(t).RemoveEndpointPolicy(t.Context(), other.ep.Generation)
+			err := l.CallPolicy(t, "DELETE", other.ep.Generation, "")
 			netlab.Must(t, err)
 		}
 		file := netlab.WriteFile(t, form.text)
