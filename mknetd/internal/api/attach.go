@@ -28,6 +28,7 @@ func attach(ctx context.Context, p *Parts, c *call, req api.AttachRequest) (any,
 	if c.peer.PID == 0 {
 		return nil, api.Errorf(api.FailedPrecondition, "the calling process cannot be identified (it has ended, or lives in another PID namespace): mknetd must know later whether it still runs")
 	}
+	p.Wakeups.Collect(c.id)
 	rep, files, err := p.Shims.Attach(ctx, c.id, req, c.peer)
 	if err == nil && (len(files) == 0 || len(files) > api.MaxQueues) {
 		err = fmt.Errorf("attach returned %d queues, want 1 to %d", len(files), api.MaxQueues)

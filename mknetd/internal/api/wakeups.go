@@ -13,7 +13,8 @@ import (
 type Wakeups interface {
 	// Follow calls f for each event of the selected children, until ctx ends or f fails.
 	Follow(ctx context.Context, of api.Filter, f func(api.Wakeup) error) error
-	// Deliver passes on the waiting packets of a child whose TUN is open again.
+	// Collect takes the waiting packets of a child before its TUN opens, and Deliver passes them on afterwards.
+	Collect(endpoint.Generation)
 	Deliver(endpoint.Generation)
 }
 

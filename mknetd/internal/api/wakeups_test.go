@@ -12,4 +12,5 @@ func (*fake) Follow(_ context.Context, _ specapi.Filter, f func(specapi.Wakeup) 
 	return f(specapi.Wakeup{Time: time.Now(), Generation: endpoint.NewGeneration(), Attachment: att})
 }
 
+func (*fake) Collect(endpoint.Generation) {}
 func (*fake) Deliver(endpoint.Generation) {}

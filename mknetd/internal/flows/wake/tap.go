@@ -1,10 +1,10 @@
 package wake
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"slices"
 	"time"
@@ -88,27 +88,43 @@ func (t *tap) next() []byte {
 		case errors.Is(err, unix.EAGAIN):
 			return nil
 		case err != nil: // the kernel reports it once: the link was down, or no header can describe a frame
-		case n > ipAt && t.isForChild(frame[ipAt:n]) && !t.isDiagnosis(frame[ipAt:n]):
+		case n > ipAt && t.isForChild(frame[:n]) && !t.isDiagnosis(frame[ipAt:n]):
 			return slices.Clone(frame[:n])
 		}
 	}
 }
 
 // isForChild is false for ARP, and for packets of the child's namespace.
-func (t *tap) isForChild(packet []byte) bool {
-	return slices.ContainsFunc(t.ips, func(ip endpoint.IP) bool {
-		version, at := byte(4), 16
-		if ip.Address.Is6() {
-			version, at = 6, 24
-		}
-		return packet[0]>>4 == version && bytes.HasPrefix(packet[min(at, len(packet)):], ip.Address.AsSlice())
-	})
+func (t *tap) isForChild(frame []byte) bool {
+	_, to := addressesOf(frame)
+	return slices.ContainsFunc(t.ips, func(ip endpoint.IP) bool { return ip.Address == to })
 }
 
-// resend sends a frame once more, and those that have come after it.
-func (t *tap) resend(frame []byte) {
-	for sent := 0; frame != nil && sent < maxResent; sent++ {
+// addressesOf returns invalid addresses for a frame without an IP header.
+func addressesOf(frame []byte) (from, to netip.Addr) {
+	switch ip := frame[ipAt:]; {
+	case ip[0]>>4 == 4 && len(ip) >= 20:
+		return netip.AddrFrom4([4]byte(ip[12:])), netip.AddrFrom4([4]byte(ip[16:]))
+	case ip[0]>>4 == 6 && len(ip) >= 40:
+		return netip.AddrFrom16([16]byte(ip[8:])), netip.AddrFrom16([16]byte(ip[24:]))
+	}
+	return from, to
+}
+
+// drain appends the frames of the socket's buffer.
+func (t *tap) drain(frames [][]byte) [][]byte {
+	for len(frames) < maxResent {
+		frame := t.next()
+		if frame == nil {
+			break
+		}
+		frames = append(frames, frame)
+	}
+	return frames
+}
+
+func (t *tap) resend(frames [][]byte) {
+	for _, frame := range frames {
 		_, _ = unix.Write(t.fd, frame) // a failure is a lost packet
-		frame = t.next()
 	}
 }

@@ -49,6 +49,8 @@ type child struct {
 
 	event uint64 // its number; 0: no packet waits
 	since time.Time
+
+	collect func() // takes the waiting packets from the socket; nil: none waits
 }
 
 // New returns a Watcher. It ignores the IP packets for which isDiagnosis returns true.
@@ -127,39 +129,81 @@ func (w *Watcher) hold(ctx, reading context.Context, ep endpoint.Endpoint, c *ch
 	if err != nil {
 		return err
 	}
-	stillApplies := w.admission(ep)
-	w.announce(c)
+	stillAdmitted := w.admission(ep)
+	var held [][]byte // stays empty if the first packet has come during the ATTACH
+	w.announce(c, func() {
+		if held == nil {
+			held = [][]byte{first}
+		}
+		held = t.drain(held)
+	})
+	attached := false
 	select {
 	case <-c.attached:
-		if stillApplies() {
-			t.resend(first)
-		}
+		attached = true
 	case <-time.After(holdTime):
 	case <-ctx.Done():
+	}
+	w.withdraw(c)
+	if attached {
+		t.resend(stillAdmitted(held))
 	}
 	return nil
 }
 
-// admission notes the rules and ports that have just admitted a packet. No rule judges a resent packet, so
-// stillApplies is false if they have changed since then, or if another sandbox has the endpoint.
-func (w *Watcher) admission(parked endpoint.Endpoint) (stillApplies func() bool) {
-	epochs := w.rules.Epochs(parked.Address)
+// admission notes the rules and ports that have just admitted a packet. No rule judges a resent frame, so stillAdmitted
+// removes it if those of the child or the sender have changed since then, or if another sandbox has the endpoint.
+func (w *Watcher) admission(parked endpoint.Endpoint) (stillAdmitted func(frames [][]byte) [][]byte) {
+	rulesThen := w.rulesByAddress()
 	then, _ := w.store.Get(parked.Generation) // a deleted endpoint gets no ATTACH
-	return func() bool {
+	return func(frames [][]byte) [][]byte {
 		now, err := w.store.Get(parked.Generation)
-		return err == nil && now.Binding != nil && now.Binding.Sandbox == parked.ParkedSandbox &&
-			slices.Equal(now.Ports, then.Ports) && w.rules.Epochs(now.Address) == epochs
+		isSameChild := err == nil && now.Binding != nil && now.Binding.Sandbox == parked.ParkedSandbox
+		if !isSameChild || !slices.Equal(now.Ports, then.Ports) {
+			return nil
+		}
+		rulesNow := w.rulesByAddress()
+		return slices.DeleteFunc(frames, func(frame []byte) bool {
+			from, to := addressesOf(frame)
+			return rulesNow[from] != rulesThen[from] || rulesNow[to] != rulesThen[to]
+		})
 	}
 }
 
-func (w *Watcher) announce(c *child) {
+// ruleVersion changes with the rules of an address, and with its endpoint.
+type ruleVersion struct {
+	generation endpoint.Generation
+	epochs     [2]uint32
+}
+
+// rulesByAddress has all endpoints, because the senders of the packets in a socket's buffer are unknown.
+func (w *Watcher) rulesByAddress() map[netip.Addr]ruleVersion {
+	all := map[netip.Addr]ruleVersion{}
+	for _, ep := range w.store.List() {
+		for _, ip := range ep.IPs() {
+			all[ip.Address] = ruleVersion{ep.Generation, w.rules.Epochs(ep.Address)}
+		}
+	}
+	return all
+}
+
+func (w *Watcher) announce(c *child, collect func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.events++
 	c.event = w.events
+	c.collect = collect
 	c.since = time.Now().UTC()
 	close(w.added)
 	w.added = make(chan struct{})
+}
+
+// withdraw ends the event of a child. Its socket and its packets then belong to hold alone.
+func (w *Watcher) withdraw(c *child) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	c.event = 0
+	c.collect = nil
 }
 
 // forget ends a wait. If the child is still parked, reconcile starts the next one.
@@ -171,7 +215,17 @@ func (w *Watcher) forget(gen endpoint.Generation) {
 	w.due.Send()
 }
 
-// Deliver passes on the waiting packets of a child whose TUN is open again. Otherwise a client would wait for its
+// Collect ends the wait for further packets. Call it before the TUN opens, because the child gets later ones directly,
+// and Deliver would repeat them.
+func (w *Watcher) Collect(gen endpoint.Generation) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if c := w.children[gen]; c != nil && c.collect != nil {
+		c.collect()
+	}
+}
+
+// Deliver passes on the collected packets of a child whose TUN is open again. Otherwise a client would wait for its
 // own retransmission, which backs off.
 func (w *Watcher) Deliver(gen endpoint.Generation) {
 	w.mu.Lock()
