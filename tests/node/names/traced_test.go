@@ -1,6 +1,7 @@
 package names
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -52,6 +53,21 @@ func TestTraceIsNoTraffic(t *testing.T) {
 		l.Start(t)
 		netlab.Contains(t, words(b.flows("--traces")), "unlisted.test endpoint default (trace)\n", "(cname) (trace)\n")
 	})
+}
+
+func TestLearningSkipsTheTracedNameOfAnAddress(t *testing.T) {
+	l := newLab(t)
+	l.set("traced.test", "203.0.113.7")
+	b := l.box(t)
+	b.edit("learn")
+	l.Command("trace", b.Name, "traced.test:80")
+	b.reaches(80, "203.0.113.7")
+	list, err := l.Client(t).EndpointList(t.Context(), b.ep.Generation)
+	netlab.Must(t, err)
+	found := fmt.Sprint(list.Needed, list.Withheld)
+	if strings.Contains(found, "traced.test") || !strings.Contains(found, "203.0.113.7:80") {
+		t.Errorf("learning has found %s, want only the address", found)
+	}
 }
 
 func TestFlowsNamesTheGapBeforeItsHistory(t *testing.T) {

@@ -91,14 +91,18 @@ func (e *expected) hasQuery(r *flowring.Record) bool {
 }
 
 // withoutTracedNames returns the other names of a workload's flow. If a trace has given the address its newest name,
-// the record gets the name that the workload has looked up.
+// the record gets the name that the workload has looked up, or none.
 func (l *endpointLog) withoutTracedNames(r *flowring.Record, others []string) []string {
 	if r.Traced {
 		return others
 	}
 	others = slices.DeleteFunc(others, func(name string) bool { return slices.Contains(l.tracedNames, name) })
-	if len(others) == 0 || r.Hello != 0 || !slices.Contains(l.tracedNames, string(r.Name)) {
+	if r.Hello != 0 || !slices.Contains(l.tracedNames, string(r.Name)) {
 		return others
+	}
+	if len(others) == 0 { // the workload has connected by the address
+		r.Name = nil
+		return nil
 	}
 	r.Name = []byte(others[0])
 	return others[1:]
