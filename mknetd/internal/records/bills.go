@@ -28,8 +28,7 @@ type Bill struct {
 	Traffic api.Traffic `json:"traffic"`
 }
 
-// Bills keeps the last bills. A DEL appends one line to the file without a sync, so it does not wait for the disk.
-// You may use it concurrently.
+// Bills keeps the last bills. A DEL appends one line to the file, and syncs it. You may use it concurrently.
 type Bills struct {
 	dir *privdir.Dir
 
@@ -73,27 +72,39 @@ func (b *Bills) Find(sel api.Selector) (Bill, bool) {
 
 func (b *Bills) lastLocked() []Bill { return b.all[max(len(b.all)-maxBills, 0):] }
 
-// Keep stores a bill, unless its generation has one. After an error the bill is in memory, and RestoreAll or the next
-// Keep writes it.
-func (b *Bills) Keep(bill Bill) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if slices.ContainsFunc(b.all, func(old Bill) bool { return old.Generation == bill.Generation }) {
-		return nil
-	}
-	canAppend := len(b.all) < 2*maxBills && b.isStoredLocked()
-	b.all = append(b.all, bill)
-	if !canAppend {
-		return b.rewriteLocked()
-	}
-	line := billLines(bill)
-	b.fileBytes += int64(len(line))
-	f, err := privdir.AppendFile(b.path(), math.MaxInt64)
-	if err != nil {
+// Keep stores each bill whose generation has none. After an error the bills are in memory, and RestoreAll or the next
+// Keep writes them.
+func (b *Bills) Keep(bills ...Bill) error {
+	f, err := b.add(bills)
+	if f == nil {
 		return err
 	}
-	_, err = f.Write(line)
-	return errors.Join(err, f.Close())
+	return errors.Join(err, f.Sync(), f.Close()) // without the lock, so that parallel DELs share the disk's commit
+}
+
+// add returns the open file if it still needs a sync.
+func (b *Bills) add(bills []Bill) (*os.File, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	bills = slices.DeleteFunc(slices.Clone(bills), func(bill Bill) bool {
+		return slices.ContainsFunc(b.all, func(old Bill) bool { return old.Generation == bill.Generation })
+	})
+	if len(bills) == 0 {
+		return nil, nil
+	}
+	canAppend := len(b.all)+len(bills) <= 2*maxBills && b.isStoredLocked()
+	b.all = append(b.all, bills...)
+	if !canAppend {
+		return nil, b.rewriteLocked()
+	}
+	lines := billLines(bills...)
+	b.fileBytes += int64(len(lines))
+	f, err := privdir.AppendFile(b.path(), math.MaxInt64)
+	if err != nil {
+		return nil, err
+	}
+	_, err = f.Write(lines)
+	return f, err
 }
 
 // Remove deletes all bills and their file.
@@ -122,10 +133,7 @@ func (b *Bills) path() string { return filepath.Join(b.dir.Path(), billsFile) }
 
 func (b *Bills) isStoredLocked() bool {
 	info, err := os.Lstat(b.path())
-	if err != nil {
-		return len(b.all) == 0
-	}
-	return info.Size() == b.fileBytes
+	return err == nil && info.Size() == b.fileBytes
 }
 
 func (b *Bills) rewriteLocked() error {

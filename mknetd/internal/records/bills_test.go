@@ -3,6 +3,7 @@ package records
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"mknet/spec/api"
@@ -33,9 +34,10 @@ func TestBillsKeepTheLast(t *testing.T) {
 	var kept []Bill
 	keep := func(count int) {
 		for range count {
-			bill := Bill{endpoint.NewGeneration(), slot, api.Traffic{SentBytes: uint64(len(kept))}}
-			must(s.Bills().Keep(bill))
-			kept = append(kept, bill)
+			kept = append(kept, Bill{endpoint.NewGeneration(), slot, api.Traffic{SentBytes: uint64(len(kept))}})
+		}
+		for some := range slices.Chunk(kept[len(kept)-count:], 64) { // each call waits for the disk
+			must(s.Bills().Keep(some...))
 		}
 	}
 	compare := func(when string) {

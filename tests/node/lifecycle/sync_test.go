@@ -20,6 +20,7 @@ var fileCall = regexp.MustCompile(`(?m)^\d+ +(write|fsync|fdatasync|renameat2?)\
 // A killed process leaves the page cache whole, so only the system calls show that a record survives a power failure.
 func TestEachStateOfARecordIsSynced(t *testing.T) {
 	n := node.New(t)
+	netlab.Must(t, n.Del(t, n.Add(t, "c0", netlab.New(t), "eth0"))) // the first bill creates its file
 	trace := n.Dir + "/calls"
 	log := n.Dir + "/strace.log"
 	cmd := exec.Command("strace", "-f", "-y", "-s", "0", "-o", trace, "-p", fmt.Sprint(n.DaemonPID()),
@@ -46,14 +47,16 @@ func TestEachStateOfARecordIsSynced(t *testing.T) {
 		switch target := call[3]; {
 		case target == ep.Generation.String()+".json":
 			calls = append(calls, "rename")
+		case path == n.Dir+"/state/bills.jsonl":
+			calls = append(calls, name+" bill")
 		case path == dir:
 			calls = append(calls, name+" directory")
 		case strings.HasPrefix(path, dir+"/"):
 			calls = append(calls, name+" file")
 		}
 	}
-	// ALLOCATING, READY and DELETING.
-	want := strings.Repeat("write file, fsync file, rename, fsync directory, ", 3)
+	// ALLOCATING, READY and DELETING, and then the bill.
+	want := strings.Repeat("write file, fsync file, rename, fsync directory, ", 3) + "write bill, fsync bill, "
 	if got := strings.Join(calls, ", ") + ", "; got != want {
 		t.Errorf("the calls for the record are\n%s\nwant\n%s", got, want)
 	}
