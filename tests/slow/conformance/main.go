@@ -29,7 +29,7 @@ import (
 )
 
 // versions of the specification, oldest first.
-var versions = []string{"0.3.1", "0.4.0", "1.0.0", "1.1.0"}
+var versions = []string{"0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"}
 
 // item is one rule for a plugin. deviations says where it differs from CNI.
 type item struct {

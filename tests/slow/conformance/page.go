@@ -36,7 +36,7 @@ var deviations = map[int]string{
 
 const pageStart = `# CNI conformance
 
-Each of these %d items runs in four CNI versions.
+Each of these %d items runs in five CNI versions.
 
 **The items are not the CNI specification.** A number with * asks more or less than CNI 1.1.0, as the
 [second table](#differences-from-cni) says. All items also demand that a successful DEL, CHECK or STATUS prints nothing,

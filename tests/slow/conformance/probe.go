@@ -164,10 +164,10 @@ func (p *probe) add(a attachment) (attachment, result) {
 // fresh runs ADD for a new attachment.
 func (p *probe) fresh() (attachment, result) { return p.add(p.attach()) }
 
-// alive records a failure if CHECK fails. Version 0.3.1 has no CHECK, so the interface must
+// alive records a failure if CHECK fails. Versions before 0.4.0 have no CHECK, so the interface must
 // exist.
 func (p *probe) alive(a attachment, about string) {
-	if p.version != "0.3.1" {
+	if p.version >= "0.4.0" {
 		p.ok("CHECK", a, about)
 	} else if !p.hasLink(a) {
 		p.errorf("%s: %s is gone from its namespace", about, a.ifName)
