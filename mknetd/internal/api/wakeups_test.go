@@ -13,4 +13,5 @@ func (*fake) Follow(_ context.Context, _ specapi.Filter, f func(specapi.Wakeup) 
 }
 
 func (*fake) Collect(endpoint.Generation) {}
+
 func (*fake) Deliver(endpoint.Generation) {}
