@@ -7,7 +7,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
-	"slices"
 	"strings"
 
 	"github.com/containernetworking/cni/pkg/types"
@@ -85,39 +84,16 @@ func (p *parser) checkDeclared(c member, name string, passed bool) {
 	}
 }
 
-// egress is the part of the network's policy that tells whether it limits egress.
-type egress struct {
-	Egress        []json.RawMessage
-	EgressDefault string
-}
-
-func (c Config) baseEgress() (e egress) {
-	_ = json.Unmarshal([]byte(c.Request.BasePolicy), &e) // mknetd names a fault
-	return e
-}
-
 // IsConfined reports whether the endpoint has a list, a policy of the runtime, or one of the network that limits
 // egress. Ingress rules and denials leave all other sites open.
 func (c Config) IsConfined() bool {
-	base := c.baseEgress()
+	var base struct {
+		Egress        []json.RawMessage
+		EgressDefault string
+	}
+	_ = json.Unmarshal([]byte(c.Request.BasePolicy), &base) // mknetd names a fault
 	limitsEgress := len(base.Egress) > 0 || cmp.Or(base.EgressDefault, "allow") != "allow"
 	return c.Request.List != "" || c.Runtime.List != "" || c.Runtime.Policy != "" || limitsEgress
-}
-
-// List returns the list for an ADD. If the runtime's list has no mode, egressDefault allow does not decide, because a
-// list without entries would then open all sites.
-func (c Config) List() endpoint.List {
-	if c.Runtime.List == "" || c.baseEgress().EgressDefault != "allow" {
-		return cmp.Or(c.Runtime.List, c.Request.List)
-	}
-	var keys map[string]json.RawMessage
-	_ = json.Unmarshal([]byte(c.Runtime.List), &keys) // readRuntime has found an object
-	if !slices.Contains([]string{"", `""`, "null"}, string(keys["mode"])) {
-		return c.Runtime.List
-	}
-	keys["mode"] = json.RawMessage(`"enforce"`)
-	text, _ := json.Marshal(keys) // each value was read as JSON
-	return endpoint.List(text)
 }
 
 // findMisplaced spares the labels and keys of other programs that are only called "policy" or "list".

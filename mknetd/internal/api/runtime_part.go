@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"encoding/json"
 	"reflect"
 	"slices"
 
@@ -24,7 +23,7 @@ type Tenants interface {
 
 // setRuntimePart replaces the list, the ports and the limit of an endpoint's runtime.
 func setRuntimePart(ctx context.Context, p *Parts, c *call) (any, error) {
-	part, whole, err := readRuntimePart(c.body)
+	part, whole, err := lists.ReadRuntimePart(c.body)
 	if err != nil {
 		return nil, c.badBody(err)
 	}
@@ -48,21 +47,6 @@ func setRuntimePart(ctx context.Context, p *Parts, c *call) (any, error) {
 	return reply, nil
 }
 
-// readRuntimePart reads the part itself, or the reply to a GET, which it then returns too.
-func readRuntimePart(body []byte) (_ api.RuntimePart, whole *api.List, err error) {
-	var keys map[string]json.RawMessage
-	if json.Unmarshal(body, &keys) == nil && keys["runtime"] != nil {
-		whole = new(api.List)
-		err = api.Decode(body, whole)
-		body = keys["runtime"]
-	}
-	if err != nil {
-		return api.RuntimePart{}, nil, err
-	}
-	part, err := lists.ReadRuntimePart(body)
-	return part, whole, err
-}
-
 // statedList returns the list of a locked endpoint with the runtime's new part.
 func statedList(node Lists, ep endpoint.Endpoint, part api.RuntimePart, whole *api.List) (lists.List, error) {
 	if !nodepolicy.HasRuntimePart(ep) {
@@ -78,7 +62,7 @@ func statedList(node Lists, ep endpoint.Endpoint, part api.RuntimePart, whole *a
 		return l, nodepolicy.Refusal(err)
 	}
 	switch {
-	case whole != nil && !describes(*whole, l) && !describes(*whole, next):
+	case whole != nil && !l.Matches(*whole) && !next.Matches(*whole):
 		return l, api.Errorf(api.FailedPrecondition, `the fields beside "runtime" are edited or outdated, and a PUT `+
 			`cannot apply them: send only the object in "runtime"`)
 	case ep.RuntimePolicySum != 0 && l.Operator.Replaces && !reflect.DeepEqual(l.Stated(ep), next.Stated(ep)):
@@ -86,22 +70,6 @@ func statedList(node Lists, ep endpoint.Endpoint, part api.RuntimePart, whole *a
 			`give the ADD a "list" instead`, ep.Attachment)
 	}
 	return next, node.CheckChange(ep, lists.Change{Action: api.ListSet, Entries: next.Entries})
-}
-
-// describes reports whether a reply has the sum of both writers as the list has it.
-func describes(reply api.List, l lists.List) bool {
-	want := l.Describe()
-	return reply.Mode == want.Mode && reply.Deny == want.Deny && slices.Equal(reply.Allow, want.Allow) &&
-		slices.Equal(reply.Entries, want.Entries) && slices.Equal(reply.Published, want.Published) &&
-		sameJSON(reply.Policy, want.Policy)
-}
-
-// sameJSON ignores the order of keys, which many clients change.
-func sameJSON(a, b endpoint.Policy) bool {
-	var valueA, valueB any
-	_ = json.Unmarshal([]byte(a), &valueA) // an empty one stays nil
-	_ = json.Unmarshal([]byte(b), &valueB)
-	return reflect.DeepEqual(valueA, valueB)
 }
 
 // describeList returns the reply to a GET, without its warnings.

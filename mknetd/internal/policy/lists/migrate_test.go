@@ -31,7 +31,7 @@ func TestStoredListsOfEachRelease(t *testing.T) {
 				t.Fatal(err)
 			}
 			var whole requested
-			if err := decodeStrictly(ep.List, &whole); err != nil {
+			if err := decodeStrictly([]byte(ep.List), &whole); err != nil {
 				t.Fatal(err)
 			}
 			whole.List = list

@@ -38,7 +38,7 @@ func jsonOf(t *testing.T, keys string) string {
 func stored(t *testing.T, keys string) List {
 	t.Helper()
 	var r requested
-	if err := decodeStrictly(endpoint.List(jsonOf(t, keys)), &r); err != nil {
+	if err := decodeStrictly([]byte(jsonOf(t, keys)), &r); err != nil {
 		t.Fatal(keys, err)
 	}
 	return r.List

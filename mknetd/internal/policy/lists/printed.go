@@ -1,7 +1,7 @@
 package lists
 
 import (
-	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -49,9 +49,7 @@ func readDescribed(file []byte) (part Part, _ error) {
 func decodeDescribed(file []byte) (d api.List, _ error) {
 	document, errRead := textfile.ReadOne(file)
 	text, errJSON := json.Marshal(document.Value)
-	decoder := json.NewDecoder(bytes.NewReader(text))
-	decoder.DisallowUnknownFields()
-	if err := errors.Join(errRead, errJSON, decoder.Decode(&d)); err != nil {
+	if err := cmp.Or(errRead, errJSON, api.Decode(text, &d)); err != nil {
 		return d, err
 	}
 	if d.Result != "" {

@@ -115,10 +115,12 @@ func OfRequest(req api.CreateRequest) (List, error) {
 	if err != nil {
 		return l, fmt.Errorf("list: %w", err)
 	}
+	hasOwnDefault := r.Policy.Spec().EgressDefault != "" || !r.Operator.IsZero() || len(r.Networks) > 0
+	hasJobsDefault := IsJob(endpoint.Endpoint{Attachment: req.Attachment}) && l.Policy.Spec().EgressDefault != ""
 	r.Policy = l.Policy.plus(r.Policy)
 	r.Entries = r.Entries.Plus(l.Entries)
-	if r.Policy.Spec().EgressDefault == "" && r.Mode == "" && r.Operator.IsZero() && len(r.Networks) == 0 {
-		r.Mode = api.ListEnforce
+	if !hasOwnDefault && !hasJobsDefault {
+		r.enforceByDefault()
 	}
 	if err := r.readNone(); err != nil {
 		return l, fmt.Errorf("list: %w", err)
@@ -132,7 +134,7 @@ func OfRequest(req api.CreateRequest) (List, error) {
 // readRequested reads the list of an ADD: as a record has it, or as a GET has returned it.
 func readRequested(text endpoint.List) (List, error) {
 	var r requested
-	err := decodeStrictly(text, &r)
+	err := decodeStrictly([]byte(text), &r)
 	if err == nil {
 		return r.List, nil
 	}
@@ -195,15 +197,12 @@ func (r Rights) DenialText() endpoint.Policy {
 	return Text(policy.SecurityGroupSpec{Egress: rules})
 }
 
-// decodeStrictly refuses unknown keys, because a misspelled one could hold denials.
-func decodeStrictly(text endpoint.List, into *requested) error {
-	decoder := json.NewDecoder(strings.NewReader(string(text)))
-	decoder.DisallowUnknownFields()
-	err := decoder.Decode(into)
-	if key, isUnknown := strings.CutPrefix(fmt.Sprint(err), "json: unknown field "); isUnknown {
-		// These are the words of encoding/json, which has no error type for an unknown key.
-		return fmt.Errorf(`has no key %s: want "entries", "mode", "published" or "bandwidth", `+
-			`and write a denial as "!NAME"`, key)
+// decodeStrictly refuses unknown and repeated keys, because a misspelled one could hold denials.
+func decodeStrictly(text []byte, into any) error {
+	err := api.Decode(text, into)
+	if unknown, ok := errors.AsType[*api.UnknownFieldError](err); ok && !strings.Contains(unknown.Name, ".") {
+		return fmt.Errorf(`has no key %q: want "entries", "mode", "published" or "bandwidth", `+
+			`and write a denial as "!NAME"`, unknown.Name)
 	}
 	return err
 }

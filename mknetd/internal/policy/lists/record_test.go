@@ -1,6 +1,8 @@
 package lists
 
 import (
+	"encoding/json"
+	"errors"
 	"fmt"
 	"testing"
 
@@ -95,4 +97,51 @@ func TestNetworksOfJobs(t *testing.T) {
 		ep.Network = network
 		wantText(t, network, fmt.Sprint(IsJob(ep), RelayAddress(ep) == child.Gateway), want)
 	}
+}
+
+// An ADD must read a runtime's part as a PUT does.
+func TestAddAgreesWithPut(t *testing.T) {
+	show := func(l List, ports []string, limit *endpoint.Bandwidth, err error) string {
+		if err != nil {
+			return "refused"
+		}
+		text, _ := json.Marshal([]any{l.Describe(), ports, limit})
+		return string(text)
+	}
+	for _, body := range []string{
+		`{}`, `{"entries":["!x.test"]}`, `{"entries":["a.test"]}`, `{"mode":"none"}`, `{"mode":"audit"}`,
+		`{"Mode":"none"}`, `{"mode":"enforce","mode":"none"}`, `{"entries":["!x.test"],"entries":[]}`,
+		`{"entries":["a.test"],"published":["80"],"bandwidth":{"egressRate":8000000}}`,
+		`{"published":["80"],"published":[]}`, `{"published":["80"],"Entries":[]}`, `{"bandwidth":{"egressRate":null}}`,
+		`{"runtime":{"mode":"none"}}`, `{"runtime":{"Mode":"none"}}`, `{"runtime":null}`,
+		`{"runtime":{"mode":"none","published":["80"],"bandwidth":{"egressRate":8000000}}}`,
+	} {
+		for _, base := range []endpoint.Policy{"", `{"egressDefault":"allow"}`, `{"egressDefault":"audit"}`} {
+			before, err := OfRequest(api.CreateRequest{BasePolicy: base})
+			wantResult(t, base, "", err, "")
+			part, _, errRead := ReadRuntimePart([]byte(body))
+			put, err := before.Stating(part)
+			want := show(put, part.Published, part.Bandwidth, errors.Join(errRead, err))
+
+			bodies := []string{body}
+			if want != "refused" { // also the reply to a GET
+				reply := put.Describe()
+				reply.Runtime = put.Stated(endpoint.Endpoint{RuntimePorts: part.Published, Bandwidth: part.Bandwidth})
+				text, _ := json.Marshal(reply)
+				bodies = append(bodies, string(text))
+			}
+			for _, body := range bodies {
+				req, errUnpack := Unpack(api.CreateRequest{List: endpoint.List(body), BasePolicy: base})
+				added, err := OfRequest(req)
+				wantText(t, body+" beside "+string(base), show(added, req.Published, req.Bandwidth, errors.Join(errUnpack, err)), want)
+			}
+		}
+	}
+}
+
+func TestAddKeepsTheOperatorsEditsOfAReply(t *testing.T) {
+	const reply = `{"mode":"enforce","allow":["a.test"],"runtime":{"entries":["a.test","revoked.test"]}}`
+	req, errUnpack := Unpack(api.CreateRequest{List: reply})
+	l, err := OfRequest(req)
+	wantResult(t, reply, rightsOf(l, Place{}), errors.Join(errUnpack, err), "reject a.test")
 }

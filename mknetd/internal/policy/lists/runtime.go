@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 
 	"mknet/spec/allowlist"
@@ -21,14 +22,19 @@ func (l List) Stating(part api.RuntimePart) (List, error) {
 	}
 	l.Entries = entries.Plus(l.BaseDenials)
 	l.Mode = part.Mode
-	// Beside egressDefault allow, a list without its last entry would open all sites.
-	if l.Mode == "" && cmp.Or(l.Policy.Spec().EgressDefault, policy.Allow) == policy.Allow {
-		l.Mode = api.ListEnforce
-	}
+	l.enforceByDefault()
 	if err := l.readNone(); err != nil {
 		return l, err
 	}
 	return l, l.check()
+}
+
+// enforceByDefault gives a mode to a list that has none. Beside egressDefault allow, a list without its last entry
+// would otherwise open all sites.
+func (p *Part) enforceByDefault() {
+	if p.Mode == "" && cmp.Or(p.Policy.Spec().EgressDefault, policy.Allow) == policy.Allow {
+		p.Mode = api.ListEnforce
+	}
 }
 
 // readNone turns the mode ListNone into its stored form.
@@ -60,39 +66,64 @@ func (l List) Stated(ep endpoint.Endpoint) *api.RuntimePart {
 	return &part
 }
 
-// Unpack moves the ports and the limit of a runtime's list into their own fields of the request.
+// Unpack reads the list of an ADD as a PUT does, and moves its ports and its limit into their own fields. It leaves
+// the other forms of a list to OfRequest.
 func Unpack(req api.CreateRequest) (api.CreateRequest, error) {
 	var keys map[string]json.RawMessage
 	_ = json.Unmarshal([]byte(req.List), &keys) // OfRequest names a fault
-	moved := map[string]json.RawMessage{}
-	for _, key := range []string{"bandwidth", "published"} {
-		staysInList := key == "published" && IsJob(endpoint.Endpoint{Attachment: req.Attachment})
-		if keys[key] != nil && !staysInList {
-			moved[key] = keys[key]
-			delete(keys, key)
-		}
-	}
-	if len(moved) == 0 {
+	isPart := keys["runtime"] != nil || keys["published"] != nil || keys["bandwidth"] != nil
+	if !isPart || IsJob(endpoint.Endpoint{Attachment: req.Attachment}) {
 		return req, nil
 	}
-	text, _ := json.Marshal(moved) // each value was read as JSON
-	part, err := ReadRuntimePart(text)
+	part, whole, err := ReadRuntimePart([]byte(req.List))
 	if err != nil {
 		return req, fmt.Errorf("list: %w", err)
 	}
-	text, _ = json.Marshal(keys)
-	req.List = endpoint.List(text)
-	req.Published = slices.Concat(part.Published, req.Published)
-	req.Bandwidth = cmp.Or(part.Bandwidth, req.Bandwidth)
-	return req, nil
+	stated := req
+	stated.List = api.RuntimePart{Mode: part.Mode, Entries: part.Entries}.List()
+	stated.Published = slices.Concat(part.Published, req.Published)
+	stated.Bandwidth = cmp.Or(part.Bandwidth, req.Bandwidth)
+	if whole == nil {
+		return stated, nil
+	}
+	stated.Bandwidth = cmp.Or(req.Bandwidth, part.Bandwidth) // the caller has chosen it, and not just copied it
+	l, err := OfRequest(stated)
+	if isDescribed([]byte(req.List)) && !l.Matches(*whole) { // the new endpoint must not lose an operator's edits
+		stated.List = req.List
+	}
+	return stated, err
 }
 
-// ReadRuntimePart decodes a part strictly, and checks its limit.
-func ReadRuntimePart(text []byte) (part api.RuntimePart, _ error) {
-	if err := api.Decode(text, &part); err != nil || part.Bandwidth == nil {
-		return part, err
+// ReadRuntimePart reads the part itself, or the reply to a GET, which it then returns too.
+func ReadRuntimePart(text []byte) (part api.RuntimePart, whole *api.List, _ error) {
+	var keys map[string]json.RawMessage
+	if json.Unmarshal(text, &keys) == nil && keys["runtime"] != nil {
+		whole = new(api.List)
+		if err := decodeStrictly(text, whole); err != nil {
+			return part, nil, err
+		}
+		text = keys["runtime"]
+	}
+	if err := decodeStrictly(text, &part); err != nil || part.Bandwidth == nil {
+		return part, whole, err
 	}
 	var raw struct{ Bandwidth json.RawMessage }
-	_ = json.Unmarshal(text, &raw) // Decode has read it
-	return part, cmp.Or(api.RefuseNullRates(raw.Bandwidth), part.Bandwidth.Validate())
+	_ = json.Unmarshal(text, &raw) // decodeStrictly has read it
+	return part, whole, cmp.Or(api.RefuseNullRates(raw.Bandwidth), part.Bandwidth.Validate())
+}
+
+// Matches reports whether the reply to a GET has the sum of both writers as the list has it.
+func (l List) Matches(reply api.List) bool {
+	want := l.Describe()
+	return reply.Mode == want.Mode && reply.Deny == want.Deny && slices.Equal(reply.Allow, want.Allow) &&
+		slices.Equal(reply.Entries, want.Entries) && slices.Equal(reply.Published, want.Published) &&
+		sameJSON(reply.Policy, want.Policy)
+}
+
+// sameJSON ignores the order of keys, which many clients change.
+func sameJSON(a, b endpoint.Policy) bool {
+	var valueA, valueB any
+	_ = json.Unmarshal([]byte(a), &valueA) // an empty one stays nil
+	_ = json.Unmarshal([]byte(b), &valueB)
+	return reflect.DeepEqual(valueA, valueB)
 }
