@@ -14,23 +14,25 @@ func (c *Client) EndpointPolicy(ctx context.Context, gen endpoint.Generation) (e
 }
 
 // EndpointList returns an endpoint's list. Its Mode is empty if nothing of its own limits the endpoint's egress.
-func (c *Client) EndpointList(ctx context.Context, gen endpoint.Generation) (api.List, error) {
-	return ask[api.List](ctx, c, request{route: endpointRoute("GET", gen, "/list"), limit: maxSurveyBytes}, nil)
+func (c *Client) EndpointList(ctx context.Context, gen endpoint.Generation) (api.ListReply, error) {
+	return ask[api.ListReply](ctx, c, request{route: endpointRoute("GET", gen, "/list"), limit: maxSurveyBytes}, nil)
 }
 
 // SetRuntimePart replaces the runtime's list, ports and limit, wholly or not at all. Unchanged connections and ports
 // stay. The reply's Runtime has the ports that mknetd has chosen.
-func (c *Client) SetRuntimePart(ctx context.Context, gen endpoint.Generation, part api.RuntimePart) (api.List, error) {
+func (c *Client) SetRuntimePart(
+	ctx context.Context, gen endpoint.Generation, part api.RuntimePart,
+) (api.ListReply, error) {
 	r := request{route: endpointRoute("PUT", gen, "/list"), body: part, limit: maxSurveyBytes}
-	return ask[api.List](ctx, c, r, nil)
+	return ask[api.ListReply](ctx, c, r, nil)
 }
 
 // ChangeEndpointList edits that list as the operator, so a runtime should call SetRuntimePart instead. Without an
 // error the change is in force. Several calls at once lose nothing.
 func (c *Client) ChangeEndpointList(
 	ctx context.Context, gen endpoint.Generation, req api.ListRequest,
-) (api.List, error) {
-	return ask[api.List](ctx, c, request{route: endpointRoute("POST", gen, "/list"), body: req}, nil)
+) (api.ListReply, error) {
+	return ask[api.ListReply](ctx, c, request{route: endpointRoute("POST", gen, "/list"), body: req}, nil)
 }
 
 // FindEndpoints runs endpoint.Find in mknetd, so that the reply has only the matches.

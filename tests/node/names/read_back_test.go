@@ -130,7 +130,7 @@ type printedForm struct {
 	isList    bool
 }
 
-func (b *box) printedForms(list api.List) map[string]printedForm {
+func (b *box) printedForms(list api.ListReply) map[string]printedForm {
 	show := func(form string) string {
 		return netlab.Output(b.t, b.lab.Daemon, "policy", "show", "--config", b.lab.Config, b.Name, "-o", form)
 	}

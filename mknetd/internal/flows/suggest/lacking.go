@@ -21,7 +21,7 @@ type Lacking struct {
 }
 
 // AddTo writes the result into a reply.
-func (l Lacking) AddTo(reply *api.List) {
+func (l Lacking) AddTo(reply *api.ListReply) {
 	reply.Needed = l.Entries.Words()
 	reply.Withheld = l.Withheld
 	reply.Uses = l.Uses

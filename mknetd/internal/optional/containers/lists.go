@@ -15,10 +15,10 @@ import (
 )
 
 // NetworkList returns the list of a network, and what its containers have needed beyond it.
-func (s *Server) NetworkList(ctx context.Context, name string) (api.List, error) {
+func (s *Server) NetworkList(ctx context.Context, name string) (api.ListReply, error) {
 	n, err := s.findNetwork(ctx, name)
 	if err != nil {
-		return api.List{}, err
+		return api.ListReply{}, err
 	}
 	n, inherited := s.store.WithList(n)
 	l, warnings := n.List()
@@ -40,7 +40,7 @@ func (s *Server) NetworkList(ctx context.Context, name string) (api.List, error)
 // ChangeNetworkList changes the list of a network, also for its running containers.
 func (s *Server) ChangeNetworkList(
 	ctx context.Context, req api.NetworkListRequest, by endpoint.Process,
-) (reply api.List, _ error) {
+) (reply api.ListReply, _ error) {
 	n, err := s.findNetwork(ctx, req.Network)
 	if err != nil {
 		return reply, err
