@@ -70,7 +70,8 @@ func TestFlowsOfEveryMode(t *testing.T) {
 	n := node.NewDual(t, "flows.file: "+dir+"/file", "metadataAddresses: ["+metadata+", '"+netlab.IPv6.Say(metadata)+"']")
 	open := node.Keys{"podAccess": "allow", "hostAccess": "deny"}
 	pod := n.BootWorkload(t, "veth", "pod", open)
-	netlab.Contains(t, n.Command("flows", "pod"), "is not recorded", "a list or a policy", "flows.record: all", "exit status 4")
+	netlab.Contains(t, n.Command("flows", "pod"), "is not recorded", "a list or a policy",
+		"flows.record: all", "exit status 4")
 	if pins, _ := filepath.Glob("/sys/fs/bpf/*/maps/record_*"); len(pins) > 0 {
 		t.Errorf("a node without a recorded endpoint has %v", pins)
 	}

@@ -133,7 +133,8 @@ func TestAddAgreesWithPut(t *testing.T) {
 			for _, body := range bodies {
 				req, errUnpack := Unpack(api.CreateRequest{List: endpoint.List(body), BasePolicy: base})
 				added, err := OfRequest(req)
-				wantText(t, body+" beside "+string(base), show(added, req.Published, req.Bandwidth, errors.Join(errUnpack, err)), want)
+				got := show(added, req.Published, req.Bandwidth, errors.Join(errUnpack, err))
+				wantText(t, body+" beside "+string(base), got, want)
 			}
 		}
 	}
