@@ -33,7 +33,10 @@ func (e entry) is(jump string) bool {
 	return strings.HasSuffix(jump, "-j "+e.Target) && (e.Target != "ACCEPT" || e.Comment == ownComment)
 }
 
-func (b builtin) owns(e entry) bool { return slices.ContainsFunc(b.jumps, e.is) }
+// owns is true for our jumps. That includes one to a chain behind MKNET-FROM, which placeJumps then removes.
+func (b builtin) owns(e entry) bool {
+	return slices.ContainsFunc(b.jumps, e.is) || e.Target == "MKNET-TO" || e.Target == "MKNET-ROUTE"
+}
 
 // closesChain is true for a rule that refuses all packets. Many hosts end a chain with
 // one in place of the policy DROP.

@@ -112,6 +112,25 @@ func TestRepair(t *testing.T) {
 	})
 }
 
+// A fault in the table security would make mknetd end the connections of children, if it runs without eBPF.
+func TestJumpsOfTheLastReleaseAreReplacedWithoutAFault(t *testing.T) {
+	bothFlavours(t, func(t *testing.T, flavour string) {
+		l := newLab(t, flavour)
+		want := l.lines()
+		const add = "-t security -A FORWARD "
+		l.rules("-t security -F FORWARD",
+			add+devgroup+toChild+"-m conntrack ! --ctstate RELATED,ESTABLISHED -j MKNET-TO",
+			add+fromAny+"-m conntrack ! --ctstate ESTABLISHED -j MKNET-FROM",
+			add+fromOthers+"! "+toAny+"-m conntrack ! --ctstate RELATED,ESTABLISHED -j MKNET-ROUTE")
+		if was := l.share(); was != nil {
+			t.Errorf("the old jumps count as faults: %v", was)
+		}
+		if got := l.lines(); !slices.Equal(got, want) {
+			t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+		}
+	})
+}
+
 func sorted(s []string) []string { return slices.Sorted(slices.Values(s)) }
 
 // A new egress changes a shared rule, but no rules of endpoints.
