@@ -13,9 +13,9 @@ import (
 )
 
 // The host joins fragments from any links, and the datagram keeps the link of its first one.
-// Here a guest completes datagrams that others have begun with its address.
+// Here a guest completes datagrams that others have begun with its address, and the other way round.
 func (l *lab) playHalves(t *testing.T) {
-	const fromOwner, fromOutside, fromItself = 1, 2, 3 // identify the datagrams
+	const fromOwner, fromOutside, fromItself, endsOutside = 1, 2, 3, 4 // identify the datagrams
 	var addresses []string
 	t.Run("an earlier owner begins", func(t *testing.T) {
 		g := l.boot(t, "veth", node.Keys{"hostAccess": "allow"})
@@ -46,6 +46,11 @@ func (l *lab) playHalves(t *testing.T) {
 		l.sendFromOutside(t, first)
 		g.mustNotArrive(f, "another machine's first half") // the marker comes back behind it
 		g.mustNotArrive(f, "the rest of another machine's datagram", last)
+
+		first, last = halves(g.address(f), netip.MustParseAddr(f.Host), endsOutside)
+		g.mustNotArrive(f, "its own first half", first)
+		l.sendFromOutside(t, last)
+		g.mustNotArrive(f, "a datagram that another machine has completed")
 	}
 }
 

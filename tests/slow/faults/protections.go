@@ -62,7 +62,7 @@ var protections = []protection{
 		{
 			name:   "the table lets new flows pass to a child without iptables",
 			file:   datapath + "/table/guard.go",
-			sound:  "join(fromChild, unchecked(bpf.MarkSenderChecked)),\n\t\tjoin(toGroup(endpoint.ChildGroup, endpoint.KindMask), unchecked(bpf.MarkReceiverChecked)),",
+			sound:  "join(fromChild, unchecked(bpf.MarkSenderChecked)),\n\t\t\tjoin(toGroup(endpoint.ChildGroup, endpoint.KindMask), unchecked(bpf.MarkReceiverChecked)),",
 			faulty: "",
 			pkg:    node + "access",
 			test:   "TestClosedStaysClosed",

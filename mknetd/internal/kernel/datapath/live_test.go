@@ -50,7 +50,8 @@ func mac(m [6]byte) string { return net.HardwareAddr(m[:]).String() }
 func (p *livePod) addLink(t *testing.T) {
 	t.Helper()
 	mtu := strconv.Itoa(p.MTUBytes)
-	netlab.Run(t, "ip", "link", "add", p.HostLink, "address", mac(p.Generation.HostMAC()), "mtu", mtu,
+	group := strconv.Itoa(int(p.LinkGroup())) // the table knows an endpoint's packets by it
+	netlab.Run(t, "ip", "link", "add", p.HostLink, "address", mac(p.Generation.HostMAC()), "mtu", mtu, "group", group,
 		"type", "veth", "peer", "name", "eth0", "address", mac(p.Generation.PeerMAC()), "mtu", mtu, "netns", p.ns.Name)
 	netlab.Run(t, "sysctl", "-qw", "net.ipv4.ip_forward=1", "net.ipv4.conf.all.rp_filter=0", "net.ipv4.conf."+p.HostLink+".rp_filter=0")
 }

@@ -25,7 +25,7 @@ func (d *Datapath) table(f endpoint.Family) nft.Table {
 		HostEgress: p.HostEgressStub, HostIngress: p.HostIngressStub, Rejects: p.RejectsStub, Reassembled: p.ReassembledStub,
 		Refused: p.Refused, PortServed: p.PortServed, ForResolver: p.ForResolver, QueryTooSoon: p.QueryTooSoon, BeyondScanShare: p.BeyondScanShare,
 		MayEnter: p.MayEnter, HostToContainer: p.HostToContainer, Decided: p.Decided, NoteOrigin: p.NoteOrigin,
-		ProbeEnds: p.ProbeEnds, LeftStack: p.LeftStack,
+		ProbeEnds: p.ProbeEnds, LeftStack: p.LeftStack, NoEndpoint: p.NoEndpoint,
 	}
 	features := table.Features{Names: d.resolving.maps != nil, NoTimeouts: d.resolving.noTimeouts, Scans: d.limitedNetworks()}
 	features.Reach = d.resolving.reach

@@ -100,7 +100,7 @@ static __noinline int to_relay(struct __sk_buff *skb, __u32 link)
 	return skb_store_bytes(skb, 0, mac, sizeof(mac), 0) ? DROP : redirect(link, 0);
 }
 
-/* clamp_mss does for the client's leg what the chain clamp-mss does. Every usual SYN has that option first. */
+/* clamp_mss does for the client's leg what clampMSS does in the table. Every usual SYN has that option first. */
 static __noinline void clamp_mss(struct __sk_buff *skb, const struct segment *s, __u32 mtu)
 {
 	enum { MSS_OPTION = 0x0204 }; /* kind and length, RFC 9293 */

@@ -728,6 +728,7 @@ const (
 	ProgramProgListed               = "listed"
 	ProgramProgMayEnter             = "may_enter"
 	ProgramProgNeighbourFound       = "neighbour_found"
+	ProgramProgNoEndpoint           = "no_endpoint"
 	ProgramProgNoteOrigin           = "note_origin"
 	ProgramProgOnLink               = "on_link"
 	ProgramProgPortServed           = "port_served"
@@ -763,7 +764,6 @@ const (
 	ProgramVarScanTargetsEntry      = "scan_targets_entry"
 	ProgramVarStackOnly             = "stack_only"
 	ProgramVarTcpIdle               = "tcp_idle"
-	ProgramVarUsePeer               = "use_peer"
 )
 
 // LoadProgram returns the embedded CollectionSpec for Program.
@@ -826,6 +826,7 @@ type ProgramProgramSpecs struct {
 	Listed          *ebpf.ProgramSpec `ebpf:"listed"`
 	MayEnter        *ebpf.ProgramSpec `ebpf:"may_enter"`
 	NeighbourFound  *ebpf.ProgramSpec `ebpf:"neighbour_found"`
+	NoEndpoint      *ebpf.ProgramSpec `ebpf:"no_endpoint"`
 	NoteOrigin      *ebpf.ProgramSpec `ebpf:"note_origin"`
 	OnLink          *ebpf.ProgramSpec `ebpf:"on_link"`
 	PortServed      *ebpf.ProgramSpec `ebpf:"port_served"`
@@ -925,7 +926,6 @@ type ProgramVariableSpecs struct {
 	ScanTargetsEntry     *ebpf.VariableSpec `ebpf:"scan_targets_entry"`
 	StackOnly            *ebpf.VariableSpec `ebpf:"stack_only"`
 	TcpIdle              *ebpf.VariableSpec `ebpf:"tcp_idle"`
-	UsePeer              *ebpf.VariableSpec `ebpf:"use_peer"`
 }
 
 // ProgramObjects contains all objects after they have been loaded into the kernel.
@@ -1084,7 +1084,6 @@ type ProgramVariables struct {
 	ScanTargetsEntry     *ebpf.Variable `ebpf:"scan_targets_entry"`
 	StackOnly            *ebpf.Variable `ebpf:"stack_only"`
 	TcpIdle              *ebpf.Variable `ebpf:"tcp_idle"`
-	UsePeer              *ebpf.Variable `ebpf:"use_peer"`
 }
 
 // ProgramPrograms contains all programs after they have been loaded into the kernel.
@@ -1109,6 +1108,7 @@ type ProgramPrograms struct {
 	Listed          *ebpf.Program `ebpf:"listed"`
 	MayEnter        *ebpf.Program `ebpf:"may_enter"`
 	NeighbourFound  *ebpf.Program `ebpf:"neighbour_found"`
+	NoEndpoint      *ebpf.Program `ebpf:"no_endpoint"`
 	NoteOrigin      *ebpf.Program `ebpf:"note_origin"`
 	OnLink          *ebpf.Program `ebpf:"on_link"`
 	PortServed      *ebpf.Program `ebpf:"port_served"`
@@ -1145,6 +1145,7 @@ func (p *ProgramPrograms) Close() error {
 		p.Listed,
 		p.MayEnter,
 		p.NeighbourFound,
+		p.NoEndpoint,
 		p.NoteOrigin,
 		p.OnLink,
 		p.PortServed,

@@ -19,22 +19,25 @@ func restore() []rule {
 	return []rule{join(fromEndpoint, multicastFrame, loadByte(write.Base, bpf.HeldAt, 0xff, bpf.HeldBit), rule{write})}
 }
 
-// loopback rejects the host's flows that DNAT has translated from [::1] or a link-local address,
-// because no reply can come back. A client then tries 127.0.0.1.
-func loopback() []rule {
-	return append(rejectTranslated(netip.PrefixFrom(netip.IPv6Loopback(), 128)), rejectTranslated(linkLocalRange)...)
-}
+// loopback passes the host's new flows with DNAT to localSource.
+func loopback() []rule { return []rule{join(newFlow, dnat, goTo(localSourceChain))} }
 
 // linkLocal does the same for the host's neighbours on one link: the kernel routes a reset without
 // a zone (nf_send_reset6). On other links its own ICMP error ends the connection.
 func (p plan) linkLocal() []rule {
-	otherLink := nft.Not(rule{nft.Meta(expr.MetaKeyIIF), nft.Equal(nft.Number(uint32(p.LinkLocal)))})
-	return append([]rule{join(otherLink, accept)}, rejectTranslated(linkLocalRange)...)
+	fromLink := rule{nft.Meta(expr.MetaKeyIIF), nft.Equal(nft.Number(uint32(p.LinkLocal)))}
+	return []rule{join(newFlow, fromLink, dnat, goTo(localSourceChain))}
 }
 
-var linkLocalRange = netip.MustParsePrefix("fe80::/10")
-
-func rejectTranslated(from netip.Prefix) []rule {
-	translated := join(nft.InPrefix(nft.SourceIn(endpoint.IPv6), from), newFlow, dnat)
-	return []rule{join(translated, nft.ToLocal, accept), join(translated, tcp, reset), join(translated, portUnreachable(endpoint.IPv6))}
+// localSource rejects translated flows from [::1] or a link-local address, because no reply can come back.
+// A client then tries 127.0.0.1.
+func localSource() (rules []rule) {
+	for _, prefix := range []string{"::1/128", "fe80::/10"} {
+		from := nft.InPrefix(nft.SourceIn(endpoint.IPv6), netip.MustParsePrefix(prefix))
+		rules = append(rules,
+			join(from, nft.ToLocal, accept),
+			join(from, tcp, reset),
+			join(from, portUnreachable(endpoint.IPv6)))
+	}
+	return rules
 }

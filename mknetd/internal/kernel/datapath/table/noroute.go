@@ -8,7 +8,9 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// noRoute rejects flows that the host cannot route. The kernel's own error comes while connect still
+func (p plan) rejectsUnroutable() bool { return p.guardsIPv6() || (p.Guard && p.MayLackIPv4) }
+
+// noRoute rejects new flows that the host cannot route. The kernel's own error comes while connect still
 // runs, so the client would notice only the next one, a second later. Such errors also have a rate limit.
 func (p plan) noRoute() []rule {
 	// The match "addrtype" would miss routes that depend on the source.
@@ -24,8 +26,8 @@ func (p plan) noRoute() []rule {
 		unreachable = join(noLink(false), noLink(true), hasType(unix.RTN_UNICAST))
 	}
 	return []rule{
-		join(fromEndpoint, tcp, newFlow, unreachable, count, reset),
+		join(tcp, unreachable, count, reset),
 		// Linux hides the error "no route" from a UDP socket, but not this one.
-		join(fromEndpoint, udp, newFlow, unreachable, count, portUnreachable(p.family)),
+		join(udp, unreachable, count, portUnreachable(p.family)),
 	}
 }
