@@ -24,6 +24,7 @@ var nodeMeasures = map[string]func(*node, time.Duration, report.Sample) error{
 	"pasta": startsTrue("pasta", "--config-net", "--quiet", "--runas", "0"), "unshare": startsTrue("unshare", "--net"),
 	requestCPU: costOut(requestCPU), connectionCPU: costOut(connectionCPU),
 	uploadCPU: costOut(uploadCPU), downloadCPU: costOut(downloadCPU),
+	betweenCPU: (*node).costBetweenPods, hostCPU: (*node).costOfHost,
 }
 
 // useNode gives mknetd a policy and its CNI list, and the host a connection. Without a conntrack

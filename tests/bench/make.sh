@@ -99,4 +99,5 @@ for part; do
 	[[ " ${parts[*]} " == *" $part "* ]] || { echo "bench: there is no part $part; use: ${parts[*]}" >&2; exit 2; }
 done
 [ $# -gt 0 ] || set -- "${parts[@]}"
+LC_ALL=C lscpu | sed -n 's/^Model name: */CPU: /p'
 for part; do "bench_$part"; done

@@ -62,8 +62,9 @@ var podKinds = []kind{
 	{name: kernel},
 	{name: mknet, list: podList},
 	{name: "mknet-direct", list: podList, bypasses: true},
-	{name: listed, list: confinedPodList(netlab.InternetAddr + ":*")},
-	{name: named, list: confinedPodList("example.org", netlab.InternetAddr+":*")},
+	{name: listed, list: confinedPodList()},
+	{name: listedTwin, list: confinedPodList()},
+	{name: named, list: confinedPodList("example.org")},
 	{name: kernel6, dual: true},
 	{name: mknet6, list: podList, dual: true},
 	{name: ptp6, dual: true, list: []map[string]any{{"type": "ptp", "ipMasq": true, "ipam": map[string]any{
