@@ -8,7 +8,6 @@ import (
 	"log/slog"
 
 	"mknet/internal/linux/netns"
-	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
@@ -27,7 +26,6 @@ func (e *Engine) SetBandwidth(
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deleteBudget)
 	defer cancel()
 	return e.withNamespace(ctx, gen, func(ep endpoint.Endpoint, ns *netns.Namespace) error {
-		e.usage.Save(ctx, ep)
 		next := ep
 		next.Bandwidth = limit.OrNil()
 		next.RuntimeBandwidth = nil
@@ -35,11 +33,8 @@ func (e *Engine) SetBandwidth(
 		if limit != runtimes && policy.HasRuntimePart(ep) {
 			next.RuntimeBandwidth = &runtimes
 		}
-		if err := e.changeLimitLocked(ctx, ep, next, ns); err != nil {
-			if errors.Is(err, links.ErrForeign) {
-				err = api.Errorf(api.FailedPrecondition, "endpoint %s: %v", gen, err)
-			}
-			return errors.Join(err, e.changeLimitLocked(ctx, next, ep, ns))
+		if _, _, err := e.changePartLocked(ctx, ep, next, nil, ns); err != nil {
+			return err
 		}
 		logEvent(e.log, "bandwidth-changed", next, by, slog.String("bandwidth", limit.String()))
 		return nil
@@ -81,19 +76,6 @@ func (e *Engine) withNamespace(
 		return api.Errorf(api.FailedPrecondition, "endpoint %s: its namespace %s is gone", gen, ep.Namespace.Path)
 	}
 	return do(ep, ns)
-}
-
-// changeLimitLocked removes qdiscs before it writes the record, and makes qdiscs after that. So a crash leaves no
-// qdisc that the record lacks.
-func (e *Engine) changeLimitLocked(ctx context.Context, now, next endpoint.Endpoint, ns *netns.Namespace) error {
-	if err := e.links.LiftLimits(ctx, now, next, ns); err != nil {
-		return err
-	}
-	_, err := e.store.Update(next.Generation, func(ep *endpoint.Endpoint) {
-		ep.Bandwidth = next.Bandwidth
-		ep.RuntimeBandwidth = next.RuntimeBandwidth
-	})
-	return errors.Join(err, e.applyLimit(ctx, next, ns))
 }
 
 // applyLimit makes the kernel follow the limit of a record.

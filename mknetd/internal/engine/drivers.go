@@ -123,23 +123,13 @@ func (e *Engine) recordPorts(ctx context.Context, gen endpoint.Generation, ports
 		return ep, err
 	}
 	defer unlock()
-	return e.recordPortsLocked(ep, ports)
-}
-
-func (e *Engine) recordPortsLocked(ep endpoint.Endpoint, ports []string) (endpoint.Endpoint, error) {
 	if slices.Equal(ep.Ports, ports) {
 		return ep, nil
 	}
 	if err := admitLocalhost(ep, ports); err != nil {
 		return ep, err
 	}
-	revoked := published.Parse(ep.RevokedPorts)
-	revoked = append(revoked, published.Without(published.Parse(ep.RuntimePorts), revoked)...)
-	revoked = published.Without(revoked, published.Parse(ports))
-	return e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) {
-		ep.Ports = ports
-		ep.RevokedPorts = published.Texts(revoked)
-	})
+	return e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) { ep.Ports = ports })
 }
 
 // admitLocalhost lets clients at 127.0.0.1 reach the ports, if there are any.

@@ -126,33 +126,16 @@ func (e *Engine) changePorts(ctx context.Context, gen endpoint.Generation, by en
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deleteBudget)
 	defer cancel()
-	if err := e.setPortsLocked(ctx, ep, want); err != nil {
-		return errors.Join(err, e.setPortsLocked(ctx, ep, have))
+	next := ep
+	next.Ports = published.Texts(want)
+	revoked := published.Parse(ep.RevokedPorts)
+	revoked = append(revoked, published.Without(published.Parse(ep.RuntimePorts), revoked)...)
+	next.RevokedPorts = published.Texts(published.Without(revoked, want))
+	if _, _, err := e.changePartLocked(ctx, ep, next, nil, nil); err != nil {
+		return err
 	}
-	logEvent(e.log, "ports-changed", ep, by, slog.String("ports", strings.Join(published.Texts(want), ",")))
+	logEvent(e.log, "ports-changed", ep, by, slog.String("ports", strings.Join(next.Ports, ",")))
 	return e.host.EndConnections(ctx, ep, published.Without(have, want))
-}
-
-func (e *Engine) setPortsLocked(ctx context.Context, ep endpoint.Endpoint, ports []published.Port) error {
-	now, err := e.store.Get(ep.Generation)
-	if err != nil {
-		return err
-	}
-	now, err = e.recordPortsLocked(now, published.Texts(ports))
-	if err != nil {
-		return err
-	}
-	return e.applyPorts(ctx, now)
-}
-
-// applyPorts makes the kernel follow the ports of a record. It frees a port last, because no other server may get one
-// that still has rules.
-func (e *Engine) applyPorts(ctx context.Context, ep endpoint.Endpoint) error {
-	err := errors.Join(e.ensureAll(ctx, ep, e.policy.ObjectsOf(ep)), e.host.Publish(ctx, ep))
-	if err == nil {
-		e.holder.keepOnly(ep.Generation, published.Parse(ep.Ports))
-	}
-	return err
 }
 
 // portSockets returns the object for the sockets that hold a child's published ports.

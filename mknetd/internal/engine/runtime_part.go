@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"mknet/internal/linux/netns"
+	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/policydir"
@@ -34,12 +35,9 @@ func (e *Engine) SetRuntimePart(
 		if err != nil {
 			return err
 		}
-		changed, change, err = e.applyPartLocked(ctx, next, l, ns)
+		changed, change, err = e.changePartLocked(ctx, ep, next, &l, ns)
 		if err != nil {
-			old, _ := lists.Of(ep) // list has read it
-			_, _, undo := e.applyPartLocked(ctx, ep, old, ns)
-			e.queue.Add(gen)
-			return withUndo(err, undo)
+			return err
 		}
 		if changed.List != ep.List || !samePortsAndLimit(ep, changed) {
 			change.Results[0].Action = policydir.Changed
@@ -91,21 +89,38 @@ func (e *Engine) withRuntimePorts(
 	return ep, nil
 }
 
-// applyPartLocked gives an endpoint a list, and the ports and the limit of next. One write of the record has all three,
-// so the next mknetd completes the change after a crash.
-func (e *Engine) applyPartLocked(
-	ctx context.Context, next endpoint.Endpoint, l lists.List, ns *netns.Namespace,
+// changePartLocked gives an endpoint the ports and the limit of next, and a list unless l is nil. After an error, it has
+// the old ones. ns may be nil if only the ports change.
+func (e *Engine) changePartLocked(
+	ctx context.Context, ep, next endpoint.Endpoint, l *lists.List, ns *netns.Namespace,
 ) (endpoint.Endpoint, api.PolicyChange, error) {
-	var change api.PolicyChange
-	now, err := e.store.Get(next.Generation)
-	if err != nil {
-		return now, change, err
+	changed, change, err := e.applyPartLocked(ctx, ep, next, l, ns)
+	if err == nil {
+		return changed, change, nil
 	}
-	limitDiffers := limitOrZero(now.Bandwidth) != limitOrZero(next.Bandwidth)
-	portsDiffer := !slices.Equal(now.Ports, next.Ports)
-	if limitDiffers {
+	if errors.Is(err, links.ErrForeign) {
+		err = api.Errorf(api.FailedPrecondition, "endpoint %s: %v", ep.Generation, err)
+	}
+	if l != nil {
+		old, _ := lists.Of(ep) // l derives from it
+		l = &old
+	}
+	_, _, undo := e.applyPartLocked(ctx, next, ep, l, ns)
+	e.queue.Add(ep.Generation)
+	return ep, change, withUndo(err, undo)
+}
+
+// applyPartLocked writes the record once, so the next mknetd completes the change after a crash. It removes qdiscs
+// before that write, and makes qdiscs after it, so a crash leaves no qdisc that the record lacks.
+func (e *Engine) applyPartLocked(
+	ctx context.Context, from, next endpoint.Endpoint, l *lists.List, ns *netns.Namespace,
+) (_ endpoint.Endpoint, change api.PolicyChange, _ error) {
+	now, err := e.store.Get(next.Generation)
+	limitDiffers := limitOrZero(from.Bandwidth) != limitOrZero(next.Bandwidth)
+	portsDiffer := !slices.Equal(from.Ports, next.Ports)
+	if limitDiffers && err == nil {
 		e.usage.Save(ctx, now)
-		err = e.links.LiftLimits(ctx, now, next, ns)
+		err = e.links.LiftLimits(ctx, from, next, ns)
 	}
 	if portsDiffer && err == nil {
 		err = admitLocalhost(next, next.Ports)
@@ -113,28 +128,35 @@ func (e *Engine) applyPartLocked(
 	if err != nil {
 		return now, change, err
 	}
-	update := policy.ListUpdate{List: l, NewBase: true}
+	var also func(*endpoint.Endpoint)
 	if !samePortsAndLimit(now, next) {
-		update.Also = func(ep *endpoint.Endpoint) { copyPortsAndLimit(ep, next) }
+		also = func(ep *endpoint.Endpoint) { copyPortsAndLimit(ep, next) }
 	}
-	changed, change, err := e.setListLocked(now, update, ns)
+	if l != nil {
+		now, change, err = e.setListLocked(now, policy.ListUpdate{List: *l, NewBase: true, Also: also}, ns)
+	} else if also != nil {
+		now, err = e.store.Update(next.Generation, also)
+	}
 	if err != nil {
 		return now, change, err
 	}
 	if limitDiffers {
-		err = e.applyLimit(ctx, changed, ns)
+		err = e.applyLimit(ctx, now, ns)
 	}
 	if portsDiffer {
-		return changed, change, errors.Join(err, e.applyPorts(ctx, changed))
+		err = errors.Join(err, e.ensureAll(ctx, now, e.policy.ObjectsOf(now)), e.host.Publish(ctx, now))
 	}
-	e.holder.keepOnly(changed.Generation, published.Parse(changed.Ports)) // those of a failed change
-	return changed, change, err
+	if err == nil { // last, because no other server may get a port that still has rules
+		e.holder.keepOnly(now.Generation, published.Parse(now.Ports))
+	}
+	return now, change, err
 }
 
 func copyPortsAndLimit(to *endpoint.Endpoint, from endpoint.Endpoint) {
 	to.Ports = from.Ports
 	to.RuntimePorts = from.RuntimePorts
 	to.OperatorPorts = from.OperatorPorts
+	to.RevokedPorts = from.RevokedPorts
 	to.Bandwidth = from.Bandwidth
 	to.RuntimeBandwidth = from.RuntimeBandwidth
 }
