@@ -19,7 +19,7 @@ func (c *Client) Opened(ctx context.Context, name string) ([]api.Opened, error) 
 	return out.Addresses, err
 }
 
-// PoliciesByAddress is like PoliciesOf, for all endpoints.
+// PoliciesByAddress returns the NetworkACL and the SecurityGroups of each endpoint, as KIND/NAME.
 func (c *Client) PoliciesByAddress(ctx context.Context) (map[netip.Addr][]string, error) {
 	out, err := ask[api.PolicyList](ctx, c, request{route: "GET /v1/policy", limit: maxSurveyBytes}, nil)
 	return out.Endpoints, err

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"fmt"
-	"net/netip"
 	"net/url"
 	"os"
 	"time"
@@ -174,12 +173,6 @@ func (c *Client) Policies(ctx context.Context, kind, name string) ([]api.PolicyD
 	q := url.Values{"kind": {kind}, "name": {name}}
 	out, err := ask[api.PolicyList](ctx, c, request{route: "GET /v1/policy", query: q, limit: maxSurveyBytes}, nil)
 	return out.Documents, err
-}
-
-// PoliciesOf returns the NetworkACL and the SecurityGroups of an endpoint, as KIND/NAME.
-func (c *Client) PoliciesOf(ctx context.Context, address netip.Addr) ([]string, error) {
-	all, err := c.PoliciesByAddress(ctx)
-	return all[address], err
 }
 
 // The functions below return the fault of an answer: it is about another object, or makes

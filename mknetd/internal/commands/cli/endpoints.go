@@ -129,9 +129,11 @@ func (p *Program) showEndpoint(ctx context.Context, c *client.Client, ep endpoin
 	default:
 		one.Counters, one.ReportedAt = &rep.Counters, &rep.ReportedAt
 	}
-	if one.Policies, err = c.PoliciesOf(ctx, ep.Address); err != nil {
+	policies, err := c.PoliciesByAddress(ctx)
+	if err != nil {
 		return err
 	}
+	one.Policies = policies[ep.Address]
 	one.Inspect, err = inspections(ctx, c, ep)
 	if err != nil {
 		return err
