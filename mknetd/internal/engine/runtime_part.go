@@ -89,8 +89,8 @@ func (e *Engine) withRuntimePorts(
 	return ep, nil
 }
 
-// changePartLocked gives an endpoint the ports and the limit of next, and a list unless l is nil. After an error, it has
-// the old ones. ns may be nil if only the ports change.
+// changePartLocked gives an endpoint the ports and the limit of next, and a list unless l is nil. After an error,
+// it has the old ones. ns may be nil if only the ports change.
 func (e *Engine) changePartLocked(
 	ctx context.Context, ep, next endpoint.Endpoint, l *lists.List, ns *netns.Namespace,
 ) (endpoint.Endpoint, api.PolicyChange, error) {
