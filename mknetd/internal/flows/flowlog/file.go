@@ -73,13 +73,14 @@ func (l *Log) writePage() (*view, error) {
 	if err != nil {
 		return nil, err
 	}
-	v, flows, err := l.next(0, "", at, func(*api.Flow) bool { return true })
+	v, flows, err := l.next(0, "", at, filter{match: func(*api.Flow) bool { return true }}, nil)
 	if err != nil || len(flows) == 0 {
 		return v, err
 	}
 	var lines bytes.Buffer
+	encoder := json.NewEncoder(&lines)
 	for i := range flows {
-		if err := json.NewEncoder(&lines).Encode(&flows[i]); err != nil {
+		if err := encoder.Encode(&flows[i]); err != nil {
 			return nil, err
 		}
 	}

@@ -256,3 +256,20 @@ func FuzzBlocksAndCursors(f *testing.F) {
 		}
 	})
 }
+
+func TestSinceAcrossPages(t *testing.T) {
+	l := newLab(t, 2)
+	var want []uint16
+	for i := range 3 * pageRecords {
+		r := l.send(i%2, 1)
+		if i%(1+50*(i/pageRecords)) == 0 { // all of the first page, then ever fewer; a clock can go back
+			want = append(want, r.OwnPort)
+		} else {
+			r.UnixNano = time.Unix(4, 0).UnixNano()
+		}
+	}
+	flows, lost := l.all(&api.FlowRequest{Since: time.Unix(5, 0)})
+	if !slices.EqualFunc(flows, want, func(f api.Flow, port uint16) bool { return f.SourcePort == port }) || lost != 0 {
+		t.Errorf("got %d records and %d lost, want %d and 0", len(flows), lost, len(want))
+	}
+}

@@ -13,17 +13,17 @@ const batchRecords = 16 * pageRecords
 
 // OfEndpoint passes on the records of one endpoint, if it has any, without those of traces.
 func (l *Log) OfEndpoint(ctx context.Context, id uint64, since time.Time, use func([]api.Flow)) error {
-	err := l.inBatches(ctx, id, func(f *api.Flow) bool { return !f.Trace && !f.Time.Before(since) }, use)
+	err := l.inBatches(ctx, id, filter{since, func(f *api.Flow) bool { return !f.Trace }}, use)
 	if api.CodeOf(err) == api.NotFound {
 		return nil
 	}
 	return err
 }
 
-func (l *Log) inBatches(ctx context.Context, id uint64, wanted func(*api.Flow) bool, use func([]api.Flow)) error {
+func (l *Log) inBatches(ctx context.Context, id uint64, wanted filter, use func([]api.Flow)) error {
 	var batch []api.Flow
 	for at := uint64(0); ctx.Err() == nil; {
-		v, flows, err := l.next(id, "", at, wanted)
+		v, flows, err := l.next(id, "", at, wanted, nil)
 		if err != nil {
 			return err
 		}

@@ -32,7 +32,7 @@ func (l *Log) Page(ctx context.Context, req api.FlowRequest, existing func() []e
 	}
 	timeout := time.After(longestWait)
 	for {
-		v, flows, err := l.next(id, req.Endpoint, at, wanted)
+		v, flows, err := l.next(id, req.Endpoint, at, wanted, []api.Flow{})
 		if err != nil {
 			return page, err
 		}
@@ -55,14 +55,15 @@ func (l *Log) Page(ctx context.Context, req api.FlowRequest, existing func() []e
 	}
 }
 
-func (l *Log) next(id uint64, name string, at uint64, wanted func(*api.Flow) bool) (*view, []api.Flow, error) {
+// next reads a page into buffer, which may be nil.
+func (l *Log) next(id uint64, name string, at uint64, wanted filter, buffer []api.Flow) (*view, []api.Flow, error) {
 	l.readers <- struct{}{}
 	defer func() { <-l.readers }()
 	v, err := l.viewOf(id, name, at)
 	if err != nil {
 		return nil, nil, err
 	}
-	flows, err := l.read(v, wanted)
+	flows, err := l.read(v, wanted, buffer[:0])
 	return v, flows, err
 }
 
@@ -151,29 +152,32 @@ func find(name string, live []endpoint.Endpoint, logs map[uint64]*endpointLog) (
 }
 
 // filterOf checks the filters of a request.
-func filterOf(req api.FlowRequest) (_ func(*api.Flow) bool, err error) {
+func filterOf(req api.FlowRequest) (none filter, err error) {
 	if !slices.Contains([]string{"", api.FlowAllowed, api.FlowDenied}, req.Verdict) {
-		return nil, api.Errorf(api.InvalidArgument, "verdict %.64q: must be allow or deny", req.Verdict)
+		return none, api.Errorf(api.InvalidArgument, "verdict %.64q: must be allow or deny", req.Verdict)
 	}
 	if !slices.Contains([]string{"", policy.Egress.String(), policy.Ingress.String()}, req.Direction) {
-		return nil, api.Errorf(api.InvalidArgument, "direction %.64q: must be egress or ingress", req.Direction)
+		return none, api.Errorf(api.InvalidArgument, "direction %.64q: must be egress or ingress", req.Direction)
 	}
 	protocol := strings.ToLower(req.Protocol)
 	if p, ok := policy.ParseProtocol(protocol); ok && p != policy.AnyProtocol {
 		protocol = p.String()
 	} else if protocol != "" && protocol != api.FlowDNS && protocol != api.FlowTLS && protocol != api.FlowHTTP {
-		return nil, api.Errorf(api.InvalidArgument,
+		return none, api.Errorf(api.InvalidArgument,
 			"protocol %.64q: must be tcp, udp, icmp, dns, tls, http or a number up to 255", req.Protocol)
 	}
 	var pattern string
 	if req.Name != "" {
 		if pattern, err = policy.ParseDomain(req.Name); err != nil {
-			return nil, api.Errorf(api.InvalidArgument, "name %.64q: %v", req.Name, err)
+			return none, api.Errorf(api.InvalidArgument, "name %.64q: %v", req.Name, err)
 		}
 	}
-	named := func(name string) bool { return name != "" && policy.MatchDomain(pattern, name) }
-	return func(f *api.Flow) bool {
-		if f.Time.Before(req.Since) || (f.Trace && !req.Traces) {
+	part := strings.TrimPrefix(pattern, "*") // spares most names MatchDomain; records have them in lower case
+	named := func(name string) bool {
+		return name != "" && strings.Contains(name, part) && policy.MatchDomain(pattern, name)
+	}
+	return filter{req.Since, func(f *api.Flow) bool {
+		if f.Trace && !req.Traces {
 			return false
 		}
 		byCheck := (f.TLS && protocol == api.FlowTLS) || (f.HTTP && protocol == api.FlowHTTP)
@@ -181,7 +185,7 @@ func filterOf(req api.FlowRequest) (_ func(*api.Flow) bool, err error) {
 			fits(req.Verdict, f.Verdict) && fits(req.Direction, f.Direction) &&
 				(fits(protocol, f.Protocol) || byCheck) && fits(req.Port, f.Port) &&
 				(!req.Peer.IsValid() || req.Peer.Contains(f.Peer)) && (pattern == "" || named(f.Name) || slices.ContainsFunc(f.OtherNames, named))
-	}, nil
+	}}, nil
 }
 
 // fits returns true if the filter is not set, or has this value.

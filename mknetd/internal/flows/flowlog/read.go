@@ -9,8 +9,10 @@ import (
 	"mknet/spec/api"
 )
 
-// pageRecords is the number of records that one page looks at.
-const pageRecords = 4096
+const (
+	pageRecords = 4096 // that one page looks at
+	fewRecords  = 64   // a page with more gets the memory for all at once
+)
 
 // walker goes through the records of one endpoint, and loads each block only when it is due.
 type walker struct {
@@ -118,13 +120,22 @@ func (l *Log) viewOf(id uint64, name string, at uint64) (*view, error) {
 	return v, nil
 }
 
-// read returns the wanted records of the next page, and advances the view.
-func (l *Log) read(v *view, wanted func(*api.Flow) bool) (flows []api.Flow, err error) {
-	flows = make([]api.Flow, 0, min(v.end-min(v.at, v.end), pageRecords))
+// filter selects records.
+type filter struct {
+	since time.Time // read does not even decode an earlier record
+	match func(*api.Flow) bool
+}
+
+// read appends the wanted records of the next page to flows, and advances the view.
+func (l *Log) read(v *view, wanted filter, flows []api.Flow) ([]api.Flow, error) {
 	add := func(f api.Flow) {
+		if len(flows) == fewRecords {
+			flows = slices.Grow(flows, int(min(v.end-v.at, pageRecords-fewRecords)))
+		}
 		flows = append(flows, f)
-		if last := len(flows) - 1; !wanted(&flows[last]) { // &f would cost an allocation for each record
-			flows = flows[:last]
+		last := &flows[len(flows)-1] // &f would cost an allocation for each record
+		if last.Time.Before(wanted.since) || !wanted.match(last) {
+			flows = flows[:len(flows)-1]
 		}
 	}
 	for seen := 0; v.at < v.end && seen < pageRecords; {
@@ -148,7 +159,9 @@ func (l *Log) read(v *view, wanted func(*api.Flow) bool) (flows []api.Flow, err 
 			} else if position > v.at && !v.replicas {
 				add(expired(position-v.at, w.seq, w.record.time()))
 			}
-			add(w.record.flow(&w.owner))
+			if !w.record.time().Before(wanted.since) {
+				add(w.record.flow(&w.owner))
+			}
 			v.at = position + 1
 			seen++
 		}

@@ -31,8 +31,10 @@ func (l *Log) Summary(
 		return api.FlowSummary{}, err
 	}
 	// The pages are those of Page, so a client that adds them itself gets the same rows.
+	var flows []api.Flow
 	for ctx.Err() == nil {
-		v, flows, err := l.next(id, filter.Endpoint, at, wanted)
+		var v *view
+		v, flows, err = l.next(id, filter.Endpoint, at, wanted, flows)
 		if err != nil {
 			return api.FlowSummary{}, err
 		}
