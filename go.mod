@@ -14,6 +14,7 @@ require (
 	github.com/google/nftables v0.4.0
 	github.com/insomniacslk/dhcp v0.0.0-20260901064844-234b97448fae
 	github.com/klauspost/compress v1.21.1
+	github.com/klauspost/pgzip v1.3.1
 	github.com/landlock-lsm/go-landlock v0.11.3
 	github.com/libp2p/go-yamux/v5 v5.1.0
 	github.com/mdlayher/ndp v1.2.0

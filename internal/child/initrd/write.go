@@ -2,12 +2,13 @@ package initrd
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 
-	"github.com/klauspost/compress/gzip"
+	"github.com/klauspost/pgzip"
 	"golang.org/x/sys/unix"
 )
 
@@ -62,11 +63,10 @@ func (a *Archive) writeAt(out io.Writer, start int64) error {
 		return buffer.Flush()
 	}
 	// More kernels unpack gzip than zstd. The default level saves a seventh of the size, and takes three times as long.
-	compressor, _ := gzip.NewWriterLevel(buffer, gzip.BestSpeed) // the level is valid
-	if err := writeNewc(compressor, a.tree.entries); err != nil {
-		return err
-	}
-	if err := compressor.Close(); err != nil {
+	compressor, _ := pgzip.NewWriterLevel(buffer, pgzip.BestSpeed) // the level is valid
+	err := writeNewc(compressor, a.tree.entries)
+	// Close also follows an error, because it waits for the goroutine that writes to out.
+	if err := cmp.Or(err, compressor.Close()); err != nil {
 		return err
 	}
 	return buffer.Flush()
