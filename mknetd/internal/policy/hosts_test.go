@@ -18,7 +18,7 @@ func TestHostsAreParsedOnceForEachChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	l := lists.List{Part: lists.Part{Mode: api.ListAudit, Entries: entries}}
-	compile := func() string { return string(lists.Compile(l, lists.Place{Hosts: cache.current()}).PolicyText()) }
+	compile := func() string { return string(lists.Compile(l, lists.HostEnv{Hosts: cache.current()}).PolicyText()) }
 	var adverts strings.Builder
 	for i := range 10_000 {
 		fmt.Fprintf(&adverts, "0.0.0.0 ad%d.test\n", i)

@@ -83,12 +83,3 @@ func RefuseHost(rules []spec.GroupEgress, gateways ...netip.Addr) error {
 	}
 	return err
 }
-
-// Warnings returns those that a change to this list would get.
-func (m *Manager) Warnings(ep endpoint.Endpoint, l lists.List) []string {
-	if l.AddsToNothing() {
-		return nil
-	}
-	rights := Compile(ep, l)
-	return append(rights.Warnings, m.ownWarnings(ep, spec.Own(rights.Spec))...)
-}

@@ -13,8 +13,8 @@ import (
 	"mknet/spec/policy"
 )
 
-// Place has the facts about the host that rights depend on.
-type Place struct {
+// HostEnv has the facts about the host that rights depend on.
+type HostEnv struct {
 	Hosts   *allowlist.Hosts // the host's /etc/hosts
 	Gateway netip.Addr       // of a child, if its job relays ports there
 }
@@ -35,13 +35,13 @@ type Rights struct {
 func AllowsAll(mode string) bool { return mode == api.ListLearn || mode == api.ListAudit }
 
 // Compile returns the rights of a list. They depend neither on the order of its entries, nor on its history.
-func Compile(l List, at Place) Rights {
+func Compile(l List, host HostEnv) Rights {
 	sum := l.sum()
 	r := Rights{Mode: sum.mode(), Denials: sum.Entries.Denials, Ports: sum.ports(), written: sum.Entries.Denials}
 	extra := allowlist.NewHosts(l.Container.Hosts)
 	if r.Mode == "" {
 		r.denyAddresses(extra)
-		r.denyAddresses(at.Hosts)
+		r.denyAddresses(host.Hosts)
 	}
 	if l.AddsToNothing() {
 		r.noGroup = true
@@ -61,17 +61,17 @@ func Compile(l List, at Place) Rights {
 	// The warnings about --add-host are about names that DNS resolves.
 	r.Spec.Egress, _ = allowlist.WithHosts(r.Spec.Egress, extra, nil)
 	entries, _ = allowlist.WithHosts(allowlist.Joined(entries), extra, r.Spec.Egress)
-	entries, warnings := allowlist.WithHosts(entries, at.Hosts, r.Spec.Egress)
+	entries, warnings := allowlist.WithHosts(entries, host.Hosts, r.Spec.Egress)
 	r.Warnings = append(r.Warnings, warnings...)
 	r.Spec = r.Spec.Allowing(entries...)
 	if sum.Mode == api.ListAudit {
-		r.Spec = allowlist.WithLookups(allowlist.WithLookups(r.Spec, extra), at.Hosts)
+		r.Spec = allowlist.WithLookups(allowlist.WithLookups(r.Spec, extra), host.Hosts)
 	}
-	if at.Gateway.IsValid() {
-		r.Spec = withRelay(r.Spec, r.Ports, at.Gateway)
+	if host.Gateway.IsValid() {
+		r.Spec = withRelay(r.Spec, r.Ports, host.Gateway)
 	}
-	if at.Gateway.IsValid() && len(r.Ports.Localhost) > 0 { // it stands for localhost, and not for its own address
-		r.Denials = r.Denials.Around(at.Gateway)
+	if host.Gateway.IsValid() && len(r.Ports.Localhost) > 0 { // it stands for localhost, and not for its own address
+		r.Denials = r.Denials.Around(host.Gateway)
 	}
 	return r
 }

@@ -44,7 +44,7 @@ func TestEachFieldMakesAList(t *testing.T) {
 }
 
 func TestRightsOfEachMode(t *testing.T) {
-	at := Place{Hosts: allowlist.NewHosts("192.0.2.7 h.test")}
+	at := HostEnv{Hosts: allowlist.NewHosts("192.0.2.7 h.test")}
 	const extra = ", container: {hosts: 192.0.2.8 h.test p.test}"
 	const replaced = "operator: {replaces: true, policy: {egressDefault: audit}}"
 	for _, c := range []struct{ keys, mode, want string }{
@@ -74,7 +74,7 @@ func TestRightsOfEachMode(t *testing.T) {
 	}
 }
 
-var child = Place{Gateway: netip.MustParseAddr("172.30.0.1")}
+var child = HostEnv{Gateway: netip.MustParseAddr("172.30.0.1")}
 
 func TestRulesForTheRelayOfAChild(t *testing.T) {
 	for keys, want := range map[string]string{
@@ -101,7 +101,7 @@ func TestLimitsOfRights(t *testing.T) {
 		{numbered(2000, "!"+long), "error: at most 131072 fit"},
 	} {
 		entries, err := allowlist.ReadWords(c.entries)
-		r := Compile(List{Part: Part{Mode: api.ListEnforce, Entries: entries}}, Place{})
+		r := Compile(List{Part: Part{Mode: api.ListEnforce, Entries: entries}}, HostEnv{})
 		wantResult(t, c.entries[0], "", errors.Join(err, r.CheckLimits()), c.want)
 	}
 	for size, want := range map[int]string{131072: "", 131073: "error: 131073 bytes"} {

@@ -22,7 +22,7 @@ type Change struct {
 	Policy    *Document // for ListSet the whole policy, and else more egress rules
 	Published []string
 	Resets    bool       // a ListRemove that means to undo edits, and not to end the policy of the ADD
-	Gateway   netip.Addr // see Place
+	Gateway   netip.Addr // see HostEnv
 	Now       time.Time
 }
 

@@ -13,7 +13,7 @@ import (
 
 type editCase struct{ keys, edits, want string }
 
-func checkEdits(t *testing.T, at Place, cases []editCase) {
+func checkEdits(t *testing.T, at HostEnv, cases []editCase) {
 	t.Helper()
 	for _, c := range cases {
 		l := stored(t, c.keys)
@@ -36,7 +36,7 @@ const (
 )
 
 func TestRightsAfterAllowAndRevoke(t *testing.T) {
-	checkEdits(t, Place{}, []editCase{
+	checkEdits(t, HostEnv{}, []editCase{
 		{"", "open", "error: want allow, revoke"},
 		{"", "allow !localhost", "error: the host is open"},
 		{"", "allow !localhost a.test", "reject !localhost a.test"},
@@ -63,7 +63,7 @@ func TestRightsAfterAllowAndRevoke(t *testing.T) {
 }
 
 func TestRightsAfterSet(t *testing.T) {
-	checkEdits(t, Place{}, []editCase{
+	checkEdits(t, HostEnv{}, []editCase{
 		{"", "set | deny: [x.test]", "!x.test"},
 		{job, "set | deny: [x.test]", "error: would open all else"},
 		{job, "set !x.test", "reject !x.test -p81"},

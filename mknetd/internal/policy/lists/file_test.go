@@ -10,7 +10,7 @@ import (
 )
 
 func rightsOfInput(in Input) string {
-	return rightsOf(List{Part: Part{Entries: in.Entries, Policy: in.Policy}}, Place{})
+	return rightsOf(List{Part: Part{Entries: in.Entries, Policy: in.Policy}}, HostEnv{})
 }
 
 // " + " separates the files of one command line.

@@ -39,7 +39,7 @@ func TestEditsFollowTheirNetwork(t *testing.T) {
 		"net set *.test; copy; net set a.test; revoke a.test":        " enforce",
 	} {
 		network := started(t, "a.test b.test:80-82 localhost:80")
-		at := Place{Hosts: allowlist.NewHosts("192.0.2.7 h.corp.test")}
+		at := HostEnv{Hosts: allowlist.NewHosts("192.0.2.7 h.corp.test")}
 		var l List
 		for step := range strings.SplitSeq(steps, "; ") {
 			l = joined(l, network)
@@ -85,7 +85,7 @@ func TestWithdrawingTheLastRuleOpensNothing(t *testing.T) {
 	own := started(t, "egress: [{to: [{domain: a.test}], protocol: tls, ports: [{port: 443}]}]").Policy
 	l, _, err := joined(List{}, before).Edit(Change{Action: api.ListSet, Policy: own})
 	l.Operator = l.Operator.Following(NetworkChange{Before: before, After: after})
-	if got := Compile(joined(l, after), Place{}).PolicyText(); err != nil || got != `{"egressDefault":"reject"}` {
+	if got := Compile(joined(l, after), HostEnv{}).PolicyText(); err != nil || got != `{"egressDefault":"reject"}` {
 		t.Errorf("got %s, %v", got, err)
 	}
 }

@@ -46,10 +46,10 @@ func throughRecord(t *testing.T, l List) List {
 	t.Helper()
 	var ep endpoint.Endpoint
 	if !l.IsZero() {
-		ep.Policy = Compile(l, Place{}).PolicyText()
+		ep.Policy = Compile(l, HostEnv{}).PolicyText()
 	}
 	if !l.Base().IsZero() {
-		ep.BasePolicy = Compile(l.Base(), Place{}).PolicyText()
+		ep.BasePolicy = Compile(l.Base(), HostEnv{}).PolicyText()
 	}
 	ep.List = l.Encode()
 	again, err := Of(ep)
@@ -112,7 +112,7 @@ func TestEdits(t *testing.T) {
 		for line := range strings.SplitSeq(c.edits, "; ") {
 			l, warnings, err = edited(t, l, line)
 		}
-		got := fmt.Sprintln(words(throughRecord(t, l)), warnings, Compile(l, Place{}).Spec.EgressDefault)
+		got := fmt.Sprintln(words(throughRecord(t, l)), warnings, Compile(l, HostEnv{}).Spec.EgressDefault)
 		if err != nil {
 			got = err.Error()
 		}
@@ -131,7 +131,7 @@ func TestAllowAndRevokeFollowASet(t *testing.T) {
 		first := 65526 + random.IntN(10)
 		entry := fmt.Sprintf("n%d.test:%d-%d", random.IntN(3), first, first+random.IntN(65536-first))
 		pairs := openPairs(started(t, entry).Entries.Rules)
-		before := Compile(l, Place{}).Spec
+		before := Compile(l, HostEnv{}).Spec
 		size := len(want)
 		if random.IntN(2) == 0 {
 			l, _, _ = edited(t, l, "allow "+entry)
@@ -140,7 +140,7 @@ func TestAllowAndRevokeFollowASet(t *testing.T) {
 			l = next
 			maps.DeleteFunc(want, func(pair string, _ bool) bool { return pairs[pair] })
 		}
-		after := Compile(l, Place{}).Spec
+		after := Compile(l, HostEnv{}).Spec
 		if !maps.Equal(openPairs(after.Egress), want) || reflect.DeepEqual(before, after) != (size == len(want)) {
 			t.Fatalf("%s has turned %v into %v, want %v", entry, before, after, want)
 		}
@@ -161,7 +161,7 @@ func openPairs(rules []policy.GroupEgress) map[string]bool {
 
 func TestEachOrderGivesTheSamePolicy(t *testing.T) {
 	entries := strings.Fields("*.a.test x.a.test:80 x.a.test/private !y.a.test !192.0.2.1 192.0.2.0/24:22 localhost:80,81 !localhost:81")
-	at := Place{Hosts: allowlist.NewHosts("192.0.2.7 h.a.test"), Gateway: netip.MustParseAddr("172.30.0.1")}
+	at := HostEnv{Hosts: allowlist.NewHosts("192.0.2.7 h.a.test"), Gateway: netip.MustParseAddr("172.30.0.1")}
 	spell := func(r Rights) string { return fmt.Sprint(Text(r.Spec), r.DenialText(), r.Ports) }
 	want := spell(Compile(started(t, strings.Join(entries, "\n")), at))
 	random := rand.New(rand.NewPCG(3, 4))
@@ -193,7 +193,7 @@ func TestDenialsOfLocalhost(t *testing.T) {
 func TestDenialsWithoutAListCloseTheAddressesOfHostsFiles(t *testing.T) {
 	l, _, err := edited(t, List{}, "allow !.a.test !b.test:25 !c.test")
 	l.Container.Hosts = "192.0.2.1 x.a.test"
-	r := Compile(l, Place{Hosts: allowlist.NewHosts("192.0.2.2 b.test b\n192.0.2.3 c.test other.test")})
+	r := Compile(l, HostEnv{Hosts: allowlist.NewHosts("192.0.2.2 b.test b\n192.0.2.3 c.test other.test")})
 	const want = "[*.a.test 192.0.2.1 192.0.2.2:25 a.test b.test:25 c.test] [a hosts file gives c.test"
 	if got := fmt.Sprint(r.Denials.Entries(), r.Warnings); err != nil || !strings.HasPrefix(got, want) {
 		t.Errorf("got %s, %v", got, err)
@@ -202,7 +202,7 @@ func TestDenialsWithoutAListCloseTheAddressesOfHostsFiles(t *testing.T) {
 
 // policy.ParseOwn of these releases refuses the key deny.
 func TestDeniedNamesStayReadableForOlderPrograms(t *testing.T) {
-	text := Compile(started(t, "*.a.test !.x.a.test"), Place{}).PolicyText()
+	text := Compile(started(t, "*.a.test !.x.a.test"), HostEnv{}).PolicyText()
 	got := words(started(t, string(text)))
 	if strings.Contains(string(text), "deny") || got != "!*.x.a.test !x.a.test *.a.test" {
 		t.Errorf("%s is read as %s", text, got)
@@ -211,7 +211,7 @@ func TestDeniedNamesStayReadableForOlderPrograms(t *testing.T) {
 
 func TestDeniedRangeSparesTheRelayOfAChild(t *testing.T) {
 	gateway := netip.MustParseAddr("172.30.0.1")
-	denials := Compile(started(t, "localhost:80 !172.30.0.0/24"), Place{Gateway: gateway}).Denials
+	denials := Compile(started(t, "localhost:80 !172.30.0.0/24"), HostEnv{Gateway: gateway}).Denials
 	for a := gateway.Prev().Prev(); a.String() != "172.30.1.1"; a = a.Next() {
 		need := allowlist.Need{Peer: policy.Peer{CIDR: netip.PrefixFrom(a, 32)}, Protocol: policy.TCP, Port: 80}
 		if want := a != gateway && strings.HasPrefix(a.String(), "172.30.0."); denials.Has(need) != want {
@@ -234,8 +234,8 @@ func TestSetOfAShownListChangesNothing(t *testing.T) {
 			}
 		}
 		again, _, err := edited(t, l, "set "+words(l))
-		want := Compile(l, Place{})
-		if got := Compile(again, Place{}); err != nil || !reflect.DeepEqual(got, want) {
+		want := Compile(l, HostEnv{})
+		if got := Compile(again, HostEnv{}); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("after %s: got %v, %v; want %v", edits, got, err, want)
 		}
 	}
@@ -308,7 +308,7 @@ func TestFaultyListsOfARequest(t *testing.T) {
 	}
 	for _, beside := range []endpoint.Policy{"", `{"ingress":[{"protocol":"icmp"}]}`} {
 		l, err := OfRequest(api.CreateRequest{List: "{}", BasePolicy: beside})
-		if err != nil || Compile(l, Place{}).Spec.EgressDefault != policy.Reject {
+		if err != nil || Compile(l, HostEnv{}).Spec.EgressDefault != policy.Reject {
 			t.Errorf("an empty list beside %q is open: %+v, %v", beside, l, err)
 		}
 	}
@@ -359,7 +359,7 @@ func TestAdditionsConfineNothingWithoutAList(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.Part = Part{}
-	if r := Compile(l, Place{}); r.Mode != "" || len(r.Spec.Egress) > 0 {
+	if r := Compile(l, HostEnv{}); r.Mode != "" || len(r.Spec.Egress) > 0 {
 		t.Errorf("the rights are %+v", r)
 	}
 }

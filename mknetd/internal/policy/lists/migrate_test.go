@@ -56,7 +56,7 @@ func TestRecordsOfOlderReleases(t *testing.T) {
 	const dead = `{"to":[{"domain":"x.a.test","address":"100::1"}],"protocol":"udp","ports":[{"port":53}]}`
 	const old = `{"egress":[` + wildcard + `,` + dead + `],"egressDefault":"reject"}`
 	l, err := Of(endpoint.Endpoint{Policy: old, BasePolicy: old})
-	compiled := string(Text(Compile(l, Place{}).Spec))
+	compiled := string(Text(Compile(l, HostEnv{}).Spec))
 	if got := words(l); err != nil || got != "!x.a.test *.a.test" || strings.Contains(compiled, "100::1") {
 		t.Errorf("a job of 0.6 with --deny: got %s, %v", got, err)
 	}

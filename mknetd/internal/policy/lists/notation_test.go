@@ -84,7 +84,7 @@ func changeOf(t *testing.T, line string) Change {
 }
 
 // rightsOf spells the default for egress, and then in sorted order all that a list opens and denies.
-func rightsOf(l List, at Place) string {
+func rightsOf(l List, at HostEnv) string {
 	r := Compile(l, at)
 	all := allowlist.Set{HostPorts: r.Ports.Localhost, Denials: r.Denials}.Words()
 	for _, g := range allowlist.Grants(r.Spec.Egress...) {

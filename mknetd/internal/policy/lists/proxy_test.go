@@ -19,8 +19,8 @@ func storedList(t *testing.T, entries string) List {
 }
 
 func TestNeedlessTCPChangesNoPolicy(t *testing.T) {
-	got := Compile(storedList(t, "a.test:22/tcp a.test:22 192.0.2.1:22/tcp"), Place{}).PolicyText()
-	if want := Compile(storedList(t, "a.test:22 192.0.2.1:22"), Place{}).PolicyText(); got != want {
+	got := Compile(storedList(t, "a.test:22/tcp a.test:22 192.0.2.1:22/tcp"), HostEnv{}).PolicyText()
+	if want := Compile(storedList(t, "a.test:22 192.0.2.1:22"), HostEnv{}).PolicyText(); got != want {
 		t.Errorf("the policy is %s, want %s", got, want)
 	}
 }

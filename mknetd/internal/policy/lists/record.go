@@ -42,7 +42,7 @@ func (l List) Confines() bool {
 	return closes && sum.mode() == api.ListEnforce
 }
 
-// RelayAddress returns the Gateway of a Place.
+// RelayAddress returns the Gateway of a HostEnv.
 func RelayAddress(ep endpoint.Endpoint) netip.Addr {
 	if ep.Network != ChildNetwork {
 		return netip.Addr{}

@@ -28,7 +28,7 @@ func TestPoliciesOfARecord(t *testing.T) {
 			"egress: [{to: [{cidr: 192.0.2.1/32}]}, {to: [{domain: x.test, private: true}], protocol: icmp}]",
 		},
 	} {
-		r := Compile(stored(t, c.keys), Place{})
+		r := Compile(stored(t, c.keys), HostEnv{})
 		wantText(t, c.keys, r.PolicyText(), string(policyText(t, c.policy)))
 		wantText(t, c.keys, r.DenialText(), string(policyText(t, c.denied)))
 	}
@@ -46,7 +46,7 @@ func TestListsFromThePoliciesOfARecord(t *testing.T) {
 		{"", "egress: [" + deadRule + ", {protocol: icmp}]", "!x.test every address/icmp"},
 	} {
 		l, err := Of(endpoint.Endpoint{BasePolicy: policyText(t, c.base), Policy: policyText(t, c.own)})
-		wantResult(t, c, rightsOf(l, Place{}), err, c.want)
+		wantResult(t, c, rightsOf(l, HostEnv{}), err, c.want)
 	}
 	site := policyText(t, "SITE")
 	l, err := Of(endpoint.Endpoint{BasePolicy: site, Policy: site})
@@ -72,7 +72,7 @@ func TestListsOfRequests(t *testing.T) {
 		l, err := OfRequest(api.CreateRequest{
 			List: endpoint.List(jsonOf(t, c.list)), BasePolicy: policyText(t, c.base), Policy: policyText(t, c.own),
 		})
-		wantResult(t, c, rightsOf(l, Place{}), err, c.want)
+		wantResult(t, c, rightsOf(l, HostEnv{}), err, c.want)
 	}
 	_, err := OfRequest(api.CreateRequest{List: "{}", Policy: `{"egres":[]}`})
 	wantResult(t, "a faulty policy", "", err, "error: egres")
@@ -86,7 +86,7 @@ func TestRequestsCarryTheirList(t *testing.T) {
 		"mode: audit, policy: {PING}, operator: {policy: {SITE}}": "audit in/icmp p.test",
 	} {
 		l, err := OfRequest(stored(t, keys).AddTo(api.CreateRequest{}))
-		wantResult(t, keys, rightsOf(l, Place{}), err, want)
+		wantResult(t, keys, rightsOf(l, HostEnv{}), err, want)
 		wantText(t, keys, l.Base().IsZero(), fmt.Sprint(stored(t, keys).Base().IsZero()))
 	}
 }
@@ -144,5 +144,5 @@ func TestAddKeepsTheOperatorsEditsOfAReply(t *testing.T) {
 	const reply = `{"mode":"enforce","allow":["a.test"],"runtime":{"entries":["a.test","revoked.test"]}}`
 	req, errUnpack := Unpack(api.CreateRequest{List: reply})
 	l, err := OfRequest(req)
-	wantResult(t, reply, rightsOf(l, Place{}), errors.Join(errUnpack, err), "reject a.test")
+	wantResult(t, reply, rightsOf(l, HostEnv{}), errors.Join(errUnpack, err), "reject a.test")
 }

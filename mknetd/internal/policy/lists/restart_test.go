@@ -54,7 +54,7 @@ func TestANewEndpointInheritsOnlyWhatCloses(t *testing.T) {
 		start := stored(t, strings.Replace(c.next, same, c.first, 1))
 		for range 2 { // the endpoint after the next one inherits the same
 			l = throughRecord(t, start.Inheriting(l.Kept()))
-			wantResult(t, c.first+"; "+c.edits+"; "+c.next, rightsOf(l, Place{}), nil, c.want)
+			wantResult(t, c.first+"; "+c.edits+"; "+c.next, rightsOf(l, HostEnv{}), nil, c.want)
 		}
 	}
 }
@@ -68,7 +68,7 @@ func TestStoredSetKeepsItsMeaning(t *testing.T) {
 		t.Fatal("the checksum must match its own list, and no other")
 	}
 	l := throughRecord(t, first.Inheriting(edits.MadeFor(first)))
-	wantResult(t, "the same list", rightsOf(l, Place{}), nil, "reject b.test")
+	wantResult(t, "the same list", rightsOf(l, HostEnv{}), nil, "reject b.test")
 	longer := stored(t, "mode: enforce, entries: [a.test, b.test, c.test]").Inheriting(l.Kept())
-	wantResult(t, "then a longer list", rightsOf(longer, Place{}), nil, "reject b.test c.test")
+	wantResult(t, "then a longer list", rightsOf(longer, HostEnv{}), nil, "reject b.test c.test")
 }

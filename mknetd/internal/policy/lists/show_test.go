@@ -33,6 +33,6 @@ func TestShownPolicies(t *testing.T) {
 		"mode: learn, entries: ['*']":                       everyName + ", egressDefault: audit",
 	} {
 		l := stored(t, keys)
-		wantText(t, keys, Shown(Compile(l, Place{}).PolicyText(), l.Describe()), string(policyText(t, want)))
+		wantText(t, keys, Shown(Compile(l, HostEnv{}).PolicyText(), l.Describe()), string(policyText(t, want)))
 	}
 }
