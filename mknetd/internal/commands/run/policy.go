@@ -132,7 +132,7 @@ func (f policyFlags) read(open opener, published []string) (jobPolicy, error) {
 		sum.Warnings = append(sum.Warnings, warnings...)
 	}
 	sum.list = lists.List{Part: start}
-	sum.rights = lists.Compile(sum.list, lists.Place{})
+	sum.rights = lists.Compile(sum.list, lists.HostEnv{})
 	sum.Warnings = append(sum.Warnings, lists.StayClosed(sum.Entries, sum.rights.Denials)...)
 	return sum, nil
 }

@@ -44,7 +44,7 @@ func (s *jobPolicy) opens(ctx context.Context, proxy advice.Proxy, port uint16) 
 		return false
 	}
 	hosts, _ := os.ReadFile("/etc/hosts") // a host needs none
-	rules := lists.Compile(s.list, lists.Place{Hosts: allowlist.NewHosts(string(hosts))}).Spec.Egress
+	rules := lists.Compile(s.list, lists.HostEnv{Hosts: allowlist.NewHosts(string(hosts))}).Spec.Egress
 	need := func(peer policy.Peer) allowlist.Need {
 		return allowlist.Need{Peer: peer, Protocol: policy.TCP, Port: port}
 	}

@@ -45,7 +45,7 @@ func (f *Firewall) audit(
 	f.compare(v, eps, faults)
 	changed, err := f.adopt(ctx, v)
 	for _, name := range changed {
-		removed = append(removed, f.fault(placeOf(name), "rules are doubled or not ours"))
+		removed = append(removed, f.fault(chainIDOf(name), endpoint.Differs, "rules are doubled or not ours"))
 	}
 	if err != nil {
 		return removed, err
@@ -54,7 +54,7 @@ func (f *Firewall) audit(
 	for _, g := range v.owners() {
 		if !recorded(g) {
 			f.trees.remove(lines, g)
-			removed = append(removed, f.fault(placeOf(g.Chain()), "no record has it"))
+			removed = append(removed, f.fault(chainIDOf(g.Chain()), endpoint.Orphan, "no record has it"))
 		}
 	}
 	strays := v.emptyStrays(all)
@@ -62,7 +62,7 @@ func (f *Firewall) audit(
 	kept, err := f.commitStepwise(ctx, lines)
 	for _, name := range strays {
 		if !slices.Contains(kept, name) {
-			removed = append(removed, f.fault(placeOf(name), "no record has it"))
+			removed = append(removed, f.fault(chainIDOf(name), endpoint.Orphan, "no record has it"))
 		}
 	}
 	f.keepsChains = err != nil || len(kept) > 0
@@ -116,9 +116,9 @@ func (v view) tidy(out script) (changed []string) {
 	for name, have := range v {
 		switch {
 		case isBranch(name):
-			v[name] = tidyBranch(out, placeOf(name), have)
+			v[name] = tidyBranch(out, chainIDOf(name), have)
 		case isInTrees(name):
-			v[name] = tidyRoot(out, placeOf(name), have)
+			v[name] = tidyRoot(out, chainIDOf(name), have)
 		}
 		if !slices.Equal(v[name], have) {
 			changed = append(changed, name)
@@ -128,7 +128,7 @@ func (v view) tidy(out script) (changed []string) {
 }
 
 // tidyBranch writes the whole chain, because iptables cannot delete each foreign rule by its text.
-func tidyBranch(out script, at place, have []string) []string {
+func tidyBranch(out script, at chainID, have []string) []string {
 	want := slices.DeleteFunc(distinct(have), isForeign)
 	if len(want) < len(have) {
 		out.rewrite(at, want)
@@ -137,7 +137,7 @@ func tidyBranch(out script, at place, have []string) []string {
 }
 
 // tidyRoot leaves each hop once, behind the other rules. Those are for EnsureShared.
-func tidyRoot(out script, at place, have []string) []string {
+func tidyRoot(out script, at chainID, have []string) []string {
 	hops := slices.DeleteFunc(slices.Clone(have), func(r string) bool { return !leadsToEndpoints(r) })
 	want := append(slices.DeleteFunc(slices.Clone(have), leadsToEndpoints), distinct(hops)...)
 	if !slices.Equal(want, have) {

@@ -74,11 +74,11 @@ func (f *Firewall) readChainsOf(ctx context.Context, eps []endpoint.Endpoint) (v
 	if len(eps) > 1 {
 		return f.readByName(ctx, isOfChildren)
 	}
-	places := []place{placeOf(filterRoot), placeOf(natRoot), placeOf(eps[0].Generation.Chain())}
+	chains := []chainID{chainIDOf(filterRoot), chainIDOf(natRoot), chainIDOf(eps[0].Generation.Chain())}
 	for _, h := range f.pathOf(eps[0]) {
-		places = append(places, placeOf(h.next))
+		chains = append(chains, chainIDOf(h.next))
 	}
-	return f.read(ctx, places)
+	return f.read(ctx, chains)
 }
 
 // compare adds the faults that the endpoints have in v.
@@ -105,20 +105,20 @@ func (f *Firewall) compare(v view, eps []endpoint.Endpoint, faults Faults) {
 func (d dialect) faultsOf(ep endpoint.Endpoint, v view, foreign map[string]string) (found []endpoint.Fault) {
 	needed := d.leafRules(ep)
 	for _, h := range d.pathOf(ep) {
-		needed = append(needed, h.placed)
+		needed = append(needed, h.chainRule)
 		if rule := foreign[h.next]; rule != "" {
-			found = append(found, d.fault(placeOf(h.next), "not ours: "+rule))
+			found = append(found, d.fault(chainIDOf(h.next), endpoint.Foreign, "not ours: "+rule))
 		}
 	}
 	for _, r := range needed {
 		if !slices.Contains(v[r.chain], r.rule) {
-			found = append(found, d.fault(r.place, "missing: "+r.rule))
+			found = append(found, d.fault(r.chainID, endpoint.Missing, "missing: "+r.rule))
 		}
 	}
-	own := placeOf(ep.Generation.Chain())
+	own := chainIDOf(ep.Generation.Chain())
 	have := v[own.chain]
 	if want := d.chainRules(ep); !slices.Equal(have, want) {
-		found = append(found, d.fault(own, fmt.Sprintf("has the rules %q, want %q", have, want)))
+		found = append(found, d.fault(own, endpoint.Differs, fmt.Sprintf("has the rules %q, want %q", have, want)))
 	}
 	return found
 }
@@ -127,7 +127,7 @@ func (d dialect) faultsOf(ep endpoint.Endpoint, v view, foreign map[string]strin
 // chains again for each would take minutes on a full host.
 func (s *trees) agree(v view, path []hop) bool {
 	for _, h := range path {
-		sameHop := slices.Contains(v[h.chain], h.rule) == slices.Contains(s.hops[h.next], h.placed)
+		sameHop := slices.Contains(v[h.chain], h.rule) == slices.Contains(s.hops[h.next], h.chainRule)
 		if !sameHop || len(v[h.next]) != s.size[h.next] {
 			return false
 		}

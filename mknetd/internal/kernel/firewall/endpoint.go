@@ -17,15 +17,15 @@ const (
 	natRoot    = "MKNET-POST"
 )
 
-// placed is a rule in one of our chains.
-type placed struct {
-	place
+// chainRule is a rule in one of our chains.
+type chainRule struct {
+	chainID
 	rule string
 }
 
 // hop is a rule that leads to the chain next.
 type hop struct {
-	placed
+	chainRule
 	next string
 }
 
@@ -39,9 +39,9 @@ func pathTo(g endpoint.Generation, a netip.Addr) []hop {
 		leaf = fmt.Sprintf("%s-%08x", natRoot, crc32.ChecksumIEEE(net.Addr().AsSlice()))
 	}
 	return []hop{
-		{placed{place{"filter", filterRoot}, "-i " + endpoint.HostLinkPrefix + digits[:1] + "+ -g " + one}, one},
-		{placed{place{"filter", one}, "-i " + endpoint.HostLinkPrefix + digits[:2] + "+ -g " + two}, two},
-		{placed{place{"nat", natRoot}, "-s " + net.String() + " -g " + leaf}, leaf},
+		{chainRule{chainID{"filter", filterRoot}, "-i " + endpoint.HostLinkPrefix + digits[:1] + "+ -g " + one}, one},
+		{chainRule{chainID{"filter", one}, "-i " + endpoint.HostLinkPrefix + digits[:2] + "+ -g " + two}, two},
+		{chainRule{chainID{"nat", natRoot}, "-s " + net.String() + " -g " + leaf}, leaf},
 	}
 }
 
@@ -68,16 +68,19 @@ func markOf(rule string) (endpoint.Generation, bool) {
 }
 
 // leafRules are the endpoint's rules at the ends of both trees.
-func (d dialect) leafRules(ep endpoint.Endpoint) []placed {
+func (d dialect) leafRules(ep endpoint.Endpoint) []chainRule {
 	hops := d.pathOf(ep)
-	rules := []placed{
-		{place{"filter", hops[1].next}, "-i " + ep.Generation.HostLink() + " " + mark(ep.Generation) + "-g " + ep.Generation.Chain()},
+	rules := []chainRule{
+		{
+			chainID{"filter", hops[1].next},
+			"-i " + ep.Generation.HostLink() + " " + mark(ep.Generation) + "-g " + ep.Generation.Chain(),
+		},
 	}
-	nat, from := place{"nat", hops[2].next}, "-s "+only(ep.IP(d.family).Address)+" "+mark(ep.Generation)
+	nat, from := chainID{"nat", hops[2].next}, "-s "+only(ep.IP(d.family).Address)+" "+mark(ep.Generation)
 	if ep.Guest.IsClone() { // with its parent's port, a server would take it for the parent
-		rules = append(rules, placed{nat, from + "-j " + randomChain})
+		rules = append(rules, chainRule{nat, from + "-j " + randomChain})
 	}
-	return append(rules, placed{nat, from + "-g MKNET-MASQUERADE"})
+	return append(rules, chainRule{nat, from + "-g MKNET-MASQUERADE"})
 }
 
 func (d dialect) chainRules(ep endpoint.Endpoint) []string {

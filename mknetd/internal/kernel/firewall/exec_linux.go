@@ -115,7 +115,7 @@ func (c script) add(table string, lines ...string) {
 }
 
 // rewrite adds the lines that leave a chain with only these rules. They make a missing chain.
-func (c script) rewrite(at place, rules []string) {
+func (c script) rewrite(at chainID, rules []string) {
 	c.add(at.table, ":"+at.chain+" - [0:0]")
 	for _, r := range rules {
 		c.add(at.table, "-A "+at.chain+" "+r)

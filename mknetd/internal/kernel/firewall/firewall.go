@@ -214,7 +214,7 @@ func (f *Firewall) EnsureShared(ctx context.Context, up Uplinks, eps ...endpoint
 	}
 	if !f.ensured || !earlier.equal(f.up) || wasGuarded != f.loopbackGuarded {
 		// The rules were right for an earlier mknetd, or for the host as it was.
-		faults = slices.DeleteFunc(faults, func(f endpoint.Fault) bool { return f.Problem == otherRules })
+		faults = slices.DeleteFunc(faults, func(f endpoint.Fault) bool { return f.Reason == endpoint.Differs })
 	}
 	faults = append(faults, f.lostNAT...)
 	f.lostNAT = nil
@@ -255,9 +255,9 @@ func (f *Firewall) update(ctx context.Context) error {
 func (f *Firewall) rewriteShared(ctx context.Context) error {
 	faults, err := f.ensureShared(ctx)
 	lost := slices.DeleteFunc(faults, func(fault endpoint.Fault) bool {
-		text := fault.String()
-		isNew := fault.Problem == otherRules || strings.Contains(text, portsChain) || strings.Contains(text, hairpinChain)
-		return isNew || !strings.HasPrefix(fault.Object, "nat ")
+		chain := cmp.Or(fault.Args["target"], fault.Args["chain"])
+		isNew := fault.Reason == endpoint.Differs || chain == portsChain || chain == hairpinChain
+		return isNew || fault.Args["table"] != "nat"
 	})
 	if len(lost) > 0 {
 		f.lostNAT = lost
@@ -290,7 +290,7 @@ func (f *Firewall) checkShared(ctx context.Context) ([]endpoint.Fault, error) {
 
 // Guards returns true if the faulty chain forbids connections.
 func (f *Firewall) Guards(fault endpoint.Fault) bool {
-	return strings.HasPrefix(fault.Object, f.guard+" ")
+	return fault.Args["table"] == f.guard
 }
 
 func (f *Firewall) ensureShared(ctx context.Context) ([]endpoint.Fault, error) {
@@ -318,7 +318,7 @@ func (f *Firewall) ensureShared(ctx context.Context) ([]endpoint.Fault, error) {
 // difference where there is none.
 func (f *Firewall) learnForm(ctx context.Context, chains []chain) error {
 	want := shared{chains: chains}
-	have, err := f.read(ctx, want.places())
+	have, err := f.read(ctx, want.chainIDs())
 	if err != nil {
 		return err
 	}
@@ -337,26 +337,25 @@ func (f *Firewall) learnForm(ctx context.Context, chains []chain) error {
 	return nil
 }
 
-const otherRules = "rules are missing or not ours"
-
 // compareShared returns the faults of the shared rules, and their repair.
 func (f *Firewall) compareShared(ctx context.Context) ([]endpoint.Fault, []step, error) {
 	entries, err := f.readBuiltins(ctx, f.shared().builtins)
 	if err != nil {
 		return nil, nil, err
 	}
-	f.inCluster = len(f.remote()) > 0 || slices.ContainsFunc(entries[place{"filter", "FORWARD"}], func(e entry) bool { return e.Target == nodesChain })
-	f.noteRulesBeforeNAT(entries[place{"nat", "POSTROUTING"}])
+	leadsToNodes := func(e entry) bool { return e.Target == nodesChain }
+	f.inCluster = len(f.remote()) > 0 || slices.ContainsFunc(entries[chainID{"filter", "FORWARD"}], leadsToNodes)
+	f.noteRulesBeforeNAT(entries[chainID{"nat", "POSTROUTING"}])
 	leadsToPorts := func(e entry) bool { return e.Target == portsChain }
-	natJumps := slices.Concat(entries[place{"nat", "PREROUTING"}], entries[place{"nat", "OUTPUT"}])
+	natJumps := slices.Concat(entries[chainID{"nat", "PREROUTING"}], entries[chainID{"nat", "OUTPUT"}])
 	f.forwards = len(f.ports.Forwards) > 0 || slices.ContainsFunc(natJumps, leadsToPorts)
-	guarded, err := f.findLoopbackGuard(ctx, entries[place{"filter", "INPUT"}])
+	guarded, err := f.findLoopbackGuard(ctx, entries[chainID{"filter", "INPUT"}])
 	if err != nil {
 		return nil, nil, err
 	}
 	f.loopbackGuarded = guarded
 	want := f.shared()
-	have, err := f.read(ctx, want.places())
+	have, err := f.read(ctx, want.chainIDs())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -367,25 +366,25 @@ func (f *Firewall) compareShared(ctx context.Context) ([]endpoint.Fault, []step,
 	for _, c := range want.chains {
 		rules, exists := have[c.chain]
 		if !exists {
-			faults = append(faults, f.fault(c.place, "the chain is missing"))
+			faults = append(faults, f.fault(c.chainID, endpoint.Missing, "the chain is missing"))
 			lines.add(c.table, ":"+c.chain+" - [0:0]")
 		}
 		changes := f.differences(c, rules)
 		switch {
 		case !exists || len(changes) == 0:
 		case len(rules) == 0 && !slices.Contains([]string{"MKNET-ROUTE", portsChain, hairpinChain}, c.chain): // may be empty
-			faults = append(faults, f.fault(c.place, "all rules are missing"))
+			faults = append(faults, f.fault(c.chainID, endpoint.Missing, "all rules are missing"))
 		default:
-			faults = append(faults, f.fault(c.place, otherRules))
+			faults = append(faults, f.fault(c.chainID, endpoint.Differs, "rules are missing or not ours"))
 		}
 		lines.add(c.table, changes...)
 	}
 	var steps []step
 	for table, changes := range lines {
-		steps = append(steps, step{place: place{table: table}, lines: changes})
+		steps = append(steps, step{chainID: chainID{table: table}, lines: changes})
 	}
 	for _, b := range want.builtins {
-		if s, missing := b.placeJumps(f.dialect, entries[b.place]); len(s.lines) > 0 {
+		if s, missing := b.planJumps(f.dialect, entries[b.chainID]); len(s.lines) > 0 {
 			steps, faults = append(steps, s), append(faults, missing...)
 		}
 	}
@@ -425,13 +424,18 @@ func (f *Firewall) differences(c chain, have []string) []string {
 	return lines
 }
 
-// place is a chain in a table.
-type place struct{ table, chain string }
+// chainID names a chain: built-in chains have the same name in several tables.
+type chainID struct{ table, chain string }
 
-func (d dialect) fault(p place, problem string) endpoint.Fault {
+func (d dialect) fault(c chainID, reason endpoint.Reason, problem string) endpoint.Fault {
 	return endpoint.Fault{
-		Kind: d.command, Object: p.table + " " + p.chain, Where: endpoint.InHost, Problem: problem,
-		Inspect: d.command + " -t " + p.table + " -S " + p.chain,
+		Kind:    d.command,
+		Object:  c.table + " " + c.chain,
+		Where:   endpoint.InHost,
+		Reason:  reason,
+		Args:    endpoint.Args{"table": c.table, "chain": c.chain},
+		Problem: problem,
+		Inspect: d.command + " -t " + c.table + " -S " + c.chain,
 	}
 }
 
@@ -441,7 +445,7 @@ type view map[string][]string
 
 // read reads chains. If none is missing, it needs one iptables call. A chain with a native
 // nft rule counts as missing, so that a repair writes it anew.
-func (f *Firewall) read(ctx context.Context, chains []place) (view, error) {
+func (f *Firewall) read(ctx context.Context, chains []chainID) (view, error) {
 	lines := script{}
 	for _, c := range chains {
 		lines.add(c.table, "-S "+c.chain)

@@ -26,7 +26,7 @@ func TestForeignJumpBlocksNoChange(t *testing.T) {
 			targets = append(targets, h.next)
 		}
 		for _, target := range targets {
-			table := placeOf(target).table
+			table := chainIDOf(target).table
 			l.add(ep)
 			l.ipt("-t", table, "-N", "ACCOUNTING")
 			l.ipt("-t", table, "-A", "ACCOUNTING", "-j", target)

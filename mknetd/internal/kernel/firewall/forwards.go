@@ -38,8 +38,8 @@ func (f *Firewall) forwardChains() []chain {
 		hairpins = append(hairpins, fmt.Sprintf("-s %s -d %[1]s -j MASQUERADE", only(m.To.Addr())))
 	}
 	return []chain{
-		{place{"nat", portsChain}, append(limited, ports...)},
-		{place{"nat", hairpinChain}, slices.Compact(hairpins)},
+		{chainID{"nat", portsChain}, append(limited, ports...)},
+		{chainID{"nat", hairpinChain}, slices.Compact(hairpins)},
 	}
 }
 

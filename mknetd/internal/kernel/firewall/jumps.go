@@ -16,7 +16,7 @@ import (
 // the jumps. None depends on the configuration, and mknetd recognises
 // them by their targets.
 type builtin struct {
-	place
+	chainID
 	jumps []string
 }
 
@@ -33,7 +33,7 @@ func (e entry) is(jump string) bool {
 	return strings.HasSuffix(jump, "-j "+e.Target) && (e.Target != "ACCEPT" || e.Comment == ownComment)
 }
 
-// owns is true for our jumps. That includes one to a chain behind MKNET-FROM, which placeJumps then removes.
+// owns is true for our jumps. That includes one to a chain behind MKNET-FROM, which planJumps then removes.
 func (b builtin) owns(e entry) bool {
 	return slices.ContainsFunc(b.jumps, e.is) || e.Target == "MKNET-TO" || e.Target == "MKNET-ROUTE"
 }
@@ -63,7 +63,7 @@ func (b builtin) acceptFrom(have []entry) (at int) {
 	return at
 }
 
-// portsComment marks a jump to published ports that has its place.
+// portsComment marks a jump to published ports that is at the right position.
 const portsComment = "mknet-ports"
 
 // publishFrom returns the first index at which we may translate published ports. Docker appends its jump at its
@@ -98,9 +98,9 @@ func LeadsToPorts(table, chain string) bool {
 
 // step is a change of one table that works without the steps after it.
 type step struct {
-	place          // the chain is that of stale
-	lines []string // for iptables-restore
-	stale []uint64 // handles of jumps, to delete when the lines have written their successors
+	chainID          // the chain is that of stale
+	lines   []string // for iptables-restore
+	stale   []uint64 // handles of jumps, to delete when the lines have written their successors
 }
 
 func (f *Firewall) take(ctx context.Context, s step) error {
@@ -118,7 +118,7 @@ func (f *Firewall) take(ctx context.Context, s step) error {
 // removeJumps uses handles if there are any, because iptables finds no rule behind a
 // native one.
 func (b builtin) removeJumps(have []entry) step {
-	s := step{place: b.place}
+	s := step{chainID: b.chainID}
 	for _, e := range have {
 		switch {
 		case !b.owns(e):
@@ -131,15 +131,17 @@ func (b builtin) removeJumps(have []entry) step {
 	return s
 }
 
-// placeJumps puts our jumps into a chain, and returns a fault for each missing one. A
+// planJumps puts our jumps into a chain, and returns a fault for each missing one. A
 // jump that only has to make way for a new foreign rule, or is doubled, is no fault.
-func (b builtin) placeJumps(d dialect, have []entry) (s step, faults []endpoint.Fault) {
+func (b builtin) planJumps(d dialect, have []entry) (s step, faults []endpoint.Fault) {
 	rest := slices.Clone(have) // two jumps can have the same target
 	for _, jump := range b.jumps {
 		if i := slices.IndexFunc(rest, func(e entry) bool { return e.is(jump) }); i >= 0 {
 			rest = slices.Delete(rest, i, i+1)
 		} else {
-			faults = append(faults, d.fault(b.place, "the jump is missing: "+jump))
+			fault := d.fault(b.chainID, endpoint.Missing, "the jump is missing: "+jump)
+			_, fault.Args["target"], _ = strings.CutLast(jump, "-j ")
+			faults = append(faults, fault)
 		}
 	}
 	at := 0
@@ -153,7 +155,7 @@ func (b builtin) placeJumps(d dialect, have []entry) (s step, faults []endpoint.
 		if doubled := slices.ContainsFunc(rest, b.owns); !doubled {
 			return s, nil
 		}
-		at = slices.IndexFunc(have, b.owns) // the jumps keep their place
+		at = slices.IndexFunc(have, b.owns) // the jumps keep their position
 	}
 	s = b.removeJumps(have)
 	for _, e := range before {
@@ -168,7 +170,7 @@ func (b builtin) placeJumps(d dialect, have []entry) (s step, faults []endpoint.
 }
 
 // readBuiltins returns the rules of built-in chains, which are in the order of tables.
-func (f *Firewall) readBuiltins(ctx context.Context, chains []builtin) (map[place][]entry, error) {
+func (f *Firewall) readBuiltins(ctx context.Context, chains []builtin) (map[chainID][]entry, error) {
 	if f.legacy {
 		return f.readLegacyBuiltins(ctx, chains)
 	}
@@ -177,20 +179,20 @@ func (f *Firewall) readBuiltins(ctx context.Context, chains []builtin) (map[plac
 		return nil, fmt.Errorf("read the built-in chains: %w", err)
 	}
 	defer c.Close()
-	all := map[place][]entry{}
+	all := map[chainID][]entry{}
 	for _, b := range chains {
 		rules, err := nft.Outlines(c, f.family, b.table, b.chain)
 		if err != nil {
 			return nil, err
 		}
 		for _, o := range rules {
-			all[b.place] = append(all[b.place], entry{Outline: o})
+			all[b.chainID] = append(all[b.chainID], entry{Outline: o})
 		}
 	}
 	return all, nil
 }
 
-func (f *Firewall) readLegacyBuiltins(ctx context.Context, chains []builtin) (map[place][]entry, error) {
+func (f *Firewall) readLegacyBuiltins(ctx context.Context, chains []builtin) (map[chainID][]entry, error) {
 	lines := script{}
 	for _, b := range chains {
 		lines.add(b.table, "-S "+b.chain)
@@ -199,11 +201,11 @@ func (f *Firewall) readLegacyBuiltins(ctx context.Context, chains []builtin) (ma
 	if err != nil {
 		return nil, fmt.Errorf("read the built-in chains: %w", err)
 	}
-	all := map[place][]entry{}
-	var at place
+	all := map[chainID][]entry{}
+	var at chainID
 	for line := range strings.SplitSeq(out, "\n") {
 		if len(chains) > 0 && strings.HasPrefix(line, "-P "+chains[0].chain+" ") {
-			at, chains = chains[0].place, chains[1:]
+			at, chains = chains[0].chainID, chains[1:]
 		} else if text, ok := strings.CutPrefix(line, "-A "+at.chain+" "); ok {
 			all[at] = append(all[at], entry{parseRule(text).outline(), text})
 		}

@@ -19,7 +19,7 @@ func (f *Firewall) findLoopbackGuard(ctx context.Context, input []entry) (bool, 
 	if !f.forwards || f.family != endpoint.IPv4 || !slices.ContainsFunc(input, refusesSome) {
 		return false, nil
 	}
-	chains, err := f.read(ctx, []place{{"filter", "INPUT"}})
+	chains, err := f.read(ctx, []chainID{{"filter", "INPUT"}})
 	if err != nil || !guardsLoopback(chains["INPUT"]) {
 		return false, err
 	}
@@ -27,7 +27,7 @@ func (f *Firewall) findLoopbackGuard(ctx context.Context, input []entry) (bool, 
 	for _, text := range chains["INPUT"] {
 		rules = append(rules, text)
 		if r := parseRule(text); len(r.matches) == 0 && len(r.options) == 0 && r.target != "" && !r.refuses() {
-			called, _ := f.read(ctx, []place{{"filter", r.target}}) // the target may be no chain
+			called, _ := f.read(ctx, []chainID{{"filter", r.target}}) // the target may be no chain
 			rules = append(rules, called[r.target]...)
 		}
 	}

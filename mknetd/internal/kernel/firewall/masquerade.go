@@ -115,7 +115,10 @@ func (f *Firewall) portChains() []chain {
 			natPorts.match(protocol)+natPorts.masquerade())
 		draw = append(draw, f.drawRules(protocol)...)
 	}
-	chains := []chain{{place{"nat", randomChain}, draw}, {place{"nat", "MKNET-MASQUERADE"}, append(keep, "-j MASQUERADE")}}
+	chains := []chain{
+		{chainID{"nat", randomChain}, draw},
+		{chainID{"nat", "MKNET-MASQUERADE"}, append(keep, "-j MASQUERADE")},
+	}
 	return append(chains, f.forwardChains()...)
 }
 

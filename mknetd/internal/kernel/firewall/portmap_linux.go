@@ -21,12 +21,12 @@ type containerChain struct {
 var containerInComment = lazyre.New(` id: \\"([^"\\]+)\\""$`)
 
 func (f *Firewall) readContainerChains(ctx context.Context) (all []*containerChain, _ error) {
-	top, err := f.read(ctx, []place{{"nat", portmapChain}})
+	top, err := f.read(ctx, []chainID{{"nat", portmapChain}})
 	jumps := top[portmapChain]
 	if err != nil || len(jumps) == 0 {
 		return nil, err
 	}
-	var places []place
+	var chains []chainID
 	byName := map[string]*containerChain{}
 	for _, text := range jumps {
 		jump := parseRule(text)
@@ -38,14 +38,14 @@ func (f *Firewall) readContainerChains(ctx context.Context) (all []*containerCha
 			c = &containerChain{name: jump.target}
 			byName[c.name] = c
 			all = append(all, c)
-			places = append(places, place{"nat", c.name})
+			chains = append(chains, chainID{"nat", c.name})
 		}
 		c.jumps = append(c.jumps, text)
 		if found := containerInComment().FindStringSubmatch(jump.comment); found != nil {
 			c.containerID = found[1]
 		}
 	}
-	rules, err := f.read(ctx, places)
+	rules, err := f.read(ctx, chains)
 	for _, c := range all {
 		c.rules = rules[c.name]
 	}
@@ -80,8 +80,8 @@ func (c *containerChain) removal(isStale func(Mapping) bool) (stale []Mapping, l
 
 // publishedInIPTables returns the ports of portmap's backend iptables. Rules of other kinds have no target.
 func (f *Firewall) publishedInIPTables(ctx context.Context) (all []Mapping, _ error) {
-	in := place{"nat", "PREROUTING"}
-	entries, err := f.readBuiltins(ctx, []builtin{{place: in}})
+	in := chainID{"nat", "PREROUTING"}
+	entries, err := f.readBuiltins(ctx, []builtin{{chainID: in}})
 	if err != nil || !slices.ContainsFunc(entries[in], func(e entry) bool { return e.Target == portmapChain }) {
 		return nil, err
 	}

@@ -59,7 +59,7 @@ func (f *Firewall) removeAll(ctx context.Context) (found bool, err error) {
 		return false, err
 	}
 	for _, b := range want.builtins {
-		if err := f.take(ctx, b.removeJumps(entries[b.place])); err != nil {
+		if err := f.take(ctx, b.removeJumps(entries[b.chainID])); err != nil {
 			return false, err
 		}
 	}
@@ -68,9 +68,9 @@ func (f *Firewall) removeAll(ctx context.Context) (found bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	known := want.places()
+	known := want.chainIDs()
 	for name := range ofChildren {
-		known = append(known, placeOf(name))
+		known = append(known, chainIDOf(name))
 	}
 	for _, table := range []string{"raw", f.guard, "nat", "filter"} {
 		chains, err := f.lib.ListChains(table)
@@ -103,11 +103,11 @@ func (f *Firewall) removeAll(ctx context.Context) (found bool, err error) {
 // endpoint's chain, but its rules lack our mark.
 func (f *Firewall) ours(ctx context.Context, table string, chains []string) ([]string, error) {
 	chains = slices.DeleteFunc(chains, func(name string) bool { return !ourChain.MatchString(name) })
-	var places []place
+	var ids []chainID
 	for _, name := range chains {
-		places = append(places, place{table, name})
+		ids = append(ids, chainID{table, name})
 	}
-	v, err := f.read(ctx, places)
+	v, err := f.read(ctx, ids)
 	return slices.DeleteFunc(chains, func(name string) bool {
 		marked := func(rule string) bool { _, ok := markOf(rule); return ok }
 		return strings.HasPrefix(name, endpoint.ChainPrefix) && len(v[name]) > 0 && !slices.ContainsFunc(v[name], marked)

@@ -14,16 +14,16 @@ func (f *Firewall) RaiseNAT(ctx context.Context) (moved bool, err error) {
 	}
 	defer f.unlock()
 	all := f.shared().builtins
-	b := all[slices.IndexFunc(all, func(b builtin) bool { return b.place == place{"nat", "POSTROUTING"} })]
+	b := all[slices.IndexFunc(all, func(b builtin) bool { return b.chainID == chainID{"nat", "POSTROUTING"} })]
 	entries, err := f.readBuiltins(ctx, []builtin{b})
 	if err != nil {
 		return false, err
 	}
-	at := slices.IndexFunc(entries[b.place], b.owns)
+	at := slices.IndexFunc(entries[b.chainID], b.owns)
 	if at <= 0 {
 		return false, nil
 	}
-	s := b.removeJumps(entries[b.place])
+	s := b.removeJumps(entries[b.chainID])
 	for i, jump := range b.jumps {
 		s.lines = append(s.lines, fmt.Sprintf("-I %s %d %s", b.chain, at+i, jump))
 	}

@@ -80,7 +80,7 @@ func (f *Firewall) listResolvers() (changed bool) {
 
 // resolverChains returns the shared chains that name resolvers.
 func (f *Firewall) resolverChains() []chain {
-	return []chain{{place{f.guard, "MKNET-NEW"}, f.newFlowRules()}, {place{f.guard, "MKNET-IN"}, f.toHostRules()}}
+	return []chain{{chainID{f.guard, "MKNET-NEW"}, f.newFlowRules()}, {chainID{f.guard, "MKNET-IN"}, f.toHostRules()}}
 }
 
 // resolverLines returns the lines that lead from earlier resolverChains to those of now. They

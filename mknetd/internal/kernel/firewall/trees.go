@@ -16,21 +16,21 @@ import (
 // all chains.
 type trees struct {
 	dialect
-	rules map[endpoint.Generation][]placed
-	size  map[string]int      // number of rules in each chain that exists
-	hops  map[string][]placed // the rules that lead to each chain
+	rules map[endpoint.Generation][]chainRule
+	size  map[string]int         // number of rules in each chain that exists
+	hops  map[string][]chainRule // the rules that lead to each chain
 }
 
 // treesOf indexes the chains of both trees.
 func (d dialect) treesOf(v view) *trees {
-	s := &trees{d, map[endpoint.Generation][]placed{}, map[string]int{}, map[string][]placed{}}
+	s := &trees{d, map[endpoint.Generation][]chainRule{}, map[string]int{}, map[string][]chainRule{}}
 	for name, rules := range v {
 		if isEndpointChain(name) {
 			continue
 		}
 		s.size[name] = len(rules)
 		for _, r := range rules {
-			p := placed{placeOf(name), r}
+			p := chainRule{chainIDOf(name), r}
 			if g, ok := markOf(r); ok {
 				s.rules[g] = append(s.rules[g], p)
 			} else if _, target, _ := strings.Cut(r, " -g "); leadsToEndpoints(r) {
@@ -50,12 +50,12 @@ func (s *trees) add(out script, ep endpoint.Endpoint) {
 			out.add(h.table, "-N "+h.next) // iptables refuses this if another program has restored the chain
 			s.size[h.next] = 0
 		}
-		if !slices.Contains(s.hops[h.next], h.placed) {
-			s.appendRule(out, h.placed)
-			s.hops[h.next] = append(s.hops[h.next], h.placed)
+		if !slices.Contains(s.hops[h.next], h.chainRule) {
+			s.appendRule(out, h.chainRule)
+			s.hops[h.next] = append(s.hops[h.next], h.chainRule)
 		}
 	}
-	out.rewrite(placeOf(g.Chain()), s.chainRules(ep))
+	out.rewrite(chainIDOf(g.Chain()), s.chainRules(ep))
 	s.rules[g] = s.leafRules(ep)
 	for _, r := range s.rules[g] {
 		s.appendRule(out, r)
@@ -66,16 +66,16 @@ func (s *trees) add(out script, ep endpoint.Endpoint) {
 func (s *trees) remove(out script, g endpoint.Generation) {
 	s.deleteRules(out, s.rules[g])
 	delete(s.rules, g)
-	out.rewrite(placeOf(g.Chain()), nil)
+	out.rewrite(chainIDOf(g.Chain()), nil)
 	out.add("filter", "-X "+g.Chain())
 }
 
-func (s *trees) appendRule(out script, r placed) {
+func (s *trees) appendRule(out script, r chainRule) {
 	out.add(r.table, "-A "+r.chain+" "+r.rule)
 	s.size[r.chain]++
 }
 
-func (s *trees) deleteRules(out script, rules []placed) {
+func (s *trees) deleteRules(out script, rules []chainRule) {
 	for _, r := range rules {
 		out.add(r.table, "-D "+r.chain+" "+r.rule)
 		s.size[r.chain]--
@@ -87,7 +87,7 @@ func (s *trees) prune(out script) {
 	for name, size := range s.size {
 		if size == 0 && isBranch(name) {
 			s.deleteRules(out, s.hops[name])
-			out.add(placeOf(name).table, "-X "+name)
+			out.add(chainIDOf(name).table, "-X "+name)
 			delete(s.hops, name)
 			delete(s.size, name)
 			s.prune(out)
@@ -109,12 +109,12 @@ func isInTrees(name string) bool { return name == filterRoot || name == natRoot 
 
 func isOfChildren(name string) bool { return isInTrees(name) || isEndpointChain(name) }
 
-// placeOf adds the table to a chain of a tree or an endpoint.
-func placeOf(name string) place {
+// chainIDOf adds the table to a chain of a tree or an endpoint.
+func chainIDOf(name string) chainID {
 	if strings.HasPrefix(name, natRoot) {
-		return place{"nat", name}
+		return chainID{"nat", name}
 	}
-	return place{"filter", name}
+	return chainID{"filter", name}
 }
 
 // nativeRule stands for the rules of a chain that iptables cannot print.
@@ -129,16 +129,16 @@ func (f *Firewall) readByName(ctx context.Context, wanted func(name string) bool
 		return v, err
 	}
 	names, err := nft.ChainNames(f.family, func(table, name string) bool {
-		return wanted(name) && placeOf(name).table == table
+		return wanted(name) && chainIDOf(name).table == table
 	})
 	if err != nil {
 		return nil, err
 	}
-	var places []place
+	var chains []chainID
 	for _, name := range names {
-		places = append(places, placeOf(name))
+		chains = append(chains, chainIDOf(name))
 	}
-	v, err := f.read(ctx, places)
+	v, err := f.read(ctx, chains)
 	if err != nil {
 		return nil, err
 	}
@@ -205,12 +205,12 @@ func (f *Firewall) commitStepwise(ctx context.Context, lines script) (kept []str
 }
 
 func (f *Firewall) writeStepwise(ctx context.Context, lines script) (kept []string, _ error) {
-	var doomed []place
+	var doomed []chainID
 	rest := script{}
 	for table, all := range lines {
 		for _, line := range all {
 			if name, deletes := strings.CutPrefix(line, "-X "); deletes {
-				doomed = append(doomed, place{table, name})
+				doomed = append(doomed, chainID{table, name})
 			} else {
 				rest.add(table, line)
 			}

@@ -195,7 +195,7 @@ func (a *allowList) parse(cluster *allowlist.Cluster) error {
 		parsed.fault = a.mode.doubted(doubts[0])
 	}
 	// The node's /etc/hosts is not the tenant's.
-	rights := lists.Compile(lists.List{Part: sum}, lists.Place{})
+	rights := lists.Compile(lists.List{Part: sum}, lists.HostEnv{})
 	rules := kubepod.ListRules(rights.Spec, rights.Denials.Rules())
 	if over := rules.Over(); over != nil {
 		return fmt.Errorf("the allow list %s", over[0])

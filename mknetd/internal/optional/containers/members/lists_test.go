@@ -100,8 +100,8 @@ func allowing(list string) wanted.Member {
 // recordOf returns the policies that the engine would make of some rights.
 func recordOf(r wanted.Rights) (ep endpoint.Endpoint) {
 	if !r.List.IsZero() {
-		ep.Policy = lists.Text(lists.Compile(r.List, lists.Place{}).Spec)
-		ep.BasePolicy = lists.Text(lists.Compile(r.List.Base(), lists.Place{}).Spec)
+		ep.Policy = lists.Text(lists.Compile(r.List, lists.HostEnv{}).Spec)
+		ep.BasePolicy = lists.Text(lists.Compile(r.List.Base(), lists.HostEnv{}).Spec)
 		ep.List = r.List.Encode()
 	}
 	return ep
