@@ -19,7 +19,18 @@ type Loss struct {
 	Denied bool `json:"denied,omitempty"`
 	// Rule is set if the kernel has named another program's rule in nf_tables.
 	Rule *DroppingRule `json:"rule,omitempty"`
+	// Reason is Diverted, TTLExpires, NoRoute, NoRouteBack, or one of those below.
+	Reason endpoint.Reason `json:"reason,omitempty"`
+	// Hop is the route, or the rule of another program, that has caused the loss.
+	Hop *TraceStation `json:"hop,omitempty"`
 }
+
+// The reasons that only a Loss has.
+const (
+	RuleDrops endpoint.Reason = "rule-drops" // a rule of another program drops the packet
+	SkipsNAT  endpoint.Reason = "skips-nat"  // a rule of another program keeps the packet from mknet's NAT
+	Lost      endpoint.Reason = "lost"       // any other cause
+)
 
 // DroppingRule is a rule that has dropped the probe, in the terms of nft.
 type DroppingRule struct {

@@ -56,9 +56,20 @@ type TraceReply struct {
 	Stations []TraceStation `json:"stations"`
 	Verdict  Outcome        `json:"verdict"`
 	Because  string         `json:"because"`
+	// Reason says what came back, if the verdict is Passes.
+	Reason endpoint.Reason `json:"reason,omitempty"`
 }
 
-// TraceStation is a place on the path of the packet or its answer.
+// The reasons of a TraceReply.
+const (
+	Answered      endpoint.Reason = "answered"
+	PeerRefused   endpoint.Reason = "peer-refused" // the peer's port is closed
+	ICMPError     endpoint.Reason = "icmp-error"
+	NoAnswer      endpoint.Reason = "no-answer"
+	PortForwarded endpoint.Reason = "port-forwarded" // to the host's localhost; trace has sent nothing
+)
+
+// TraceStation is one hop on the path of the packet or its answer.
 type TraceStation struct {
 	Answer  bool    `json:"answer,omitempty"` // the answer was here, not the packet
 	Outcome Outcome `json:"outcome"`
@@ -66,7 +77,42 @@ type TraceStation struct {
 	Why     string  `json:"why"`               // the rule or state that decided
 	Inspect string  `json:"inspect,omitempty"` // a command that shows it
 	Packets int     `json:"packets,omitempty"` // packets that were treated in the same way
+
+	Kind    string          `json:"kind,omitempty"`    // empty for other hops, such as DNS or mk-shim
+	Program string          `json:"program,omitempty"` // the eBPF program, or the program that lists the rule
+	Reason  endpoint.Reason `json:"reason,omitempty"`
+
+	// These fields describe a firewall rule.
+	Family string `json:"family,omitempty"` // ip, ip6 or inet
+	Table  string `json:"table,omitempty"`
+	Chain  string `json:"chain,omitempty"`
+	Handle uint64 `json:"handle,omitempty"` // in nf_tables; 0: the chain's policy
+	Rule   string `json:"rule,omitempty"`   // as iptables prints it, or "handle 7", or "policy"
+	// Action is dnat, redirect, tproxy, netmap or ttl, or else the rule's verdict, such as accept or drop.
+	Action string `json:"action,omitempty"`
 }
+
+// The kinds of a TraceStation.
+const (
+	HopEBPF     = "ebpf"
+	HopIPTables = "iptables"        // iptables-nft
+	HopLegacy   = "iptables-legacy" // it only counts, so the packet may have been of another flow
+	HopNFTables = "nftables"
+	HopRoute    = "route"
+)
+
+// The reasons of a TraceStation.
+const (
+	ChecksSNI     endpoint.Reason = "checks-sni"     // a tls rule has admitted the SYN
+	ChecksHost    endpoint.Reason = "checks-host"    // an http rule has admitted the SYN
+	StillOpen     endpoint.Reason = "still-open"     // the name no longer resolves, but an earlier address is open
+	PolicyDenies  endpoint.Reason = "policy-denies"  // a rule of mknet's table carries out a policy's verdict
+	SettingDenies endpoint.Reason = "setting-denies" // a rule of mknet carries out a setting, such as hostAccess
+	Diverted      endpoint.Reason = "diverted"       // another program's rule has changed the receiver
+	TTLExpires    endpoint.Reason = "ttl-expires"    // a rule has set a TTL or hop limit that the next router drops
+	NoRoute       endpoint.Reason = "no-route"
+	NoRouteBack   endpoint.Reason = "no-route-back" // the sender's address fails the reverse path filter
+)
 
 // Outcome is the end of a packet.
 type Outcome string

@@ -30,9 +30,9 @@ func (t *Tracer) probeInside(ctx context.Context, ep endpoint.Endpoint, wait tim
 		if !ep.Mode.IsChild() || !ep.TakesDefault(ip.Family()) {
 			continue
 		}
-		tr := t.tripInside(ep, ip.Family(), wait)
-		if tr.deep { // that needs no descriptor of the namespace
-			loss, err := t.try(ctx, tr)
+		pr := t.newProbeInside(ep, ip.Family(), wait)
+		if pr.deep { // that needs no descriptor of the namespace
+			loss, err := t.try(ctx, pr)
 			if err != nil {
 				return nil, err
 			}
@@ -40,23 +40,23 @@ func (t *Tracer) probeInside(ctx context.Context, ep endpoint.Endpoint, wait tim
 				continue
 			}
 		}
-		if loss, err := t.lossInside(ctx, ep, tr.To, wait); loss != nil || err != nil {
+		if loss, err := t.lossInside(ctx, ep, pr.To, wait); loss != nil || err != nil {
 			return loss, err
 		}
 	}
 	return nil, nil
 }
 
-// tripInside plans a trip through a child's namespace, unless its bandwidth limit would count that.
-func (t *Tracer) tripInside(ep endpoint.Endpoint, f endpoint.Family, wait time.Duration) trip {
-	tr := tripOf(ep, t.peersIn(f)[0], policy.TCP)
-	tr.wait = wait
-	tr.endsAtLink = true
-	tr.deep = ep.Mode.HasShim() && ep.Bandwidth == nil
-	return tr
+// newProbeInside plans a probe through a child's namespace, unless its bandwidth limit would count that.
+func (t *Tracer) newProbeInside(ep endpoint.Endpoint, f endpoint.Family, wait time.Duration) probe {
+	pr := newProbe(ep, t.peersIn(f)[0], policy.TCP)
+	pr.wait = wait
+	pr.endsAtLink = true
+	pr.deep = ep.Mode.HasShim() && ep.Bandwidth == nil
+	return pr
 }
 
-// lossInside judges a child's namespace alone: its routes for peer, and the way of a SYN from the child to the host.
+// lossInside evaluates a child's namespace alone: its routes for peer, and the way of a SYN from the child to the host.
 func (t *Tracer) lossInside(
 	ctx context.Context, ep endpoint.Endpoint, peer netip.Addr, wait time.Duration,
 ) (*Loss, error) {
@@ -74,20 +74,20 @@ func (t *Tracer) lossInside(
 	if loss != nil || ep.Bandwidth != nil { // the limit would count the SYN
 		return loss, nil
 	}
-	tr := t.tripInside(ep, endpoint.FamilyOf(peer), wait)
+	pr := t.newProbeInside(ep, endpoint.FamilyOf(peer), wait)
 	if ep.Mode.HasNIC() {
 		guest := ep.GuestView().Address
 		if peer.Is6() {
 			guest = ep.GuestView().Address6
 		}
-		tr.nic = &nic{mac: toChild.Attrs().HardwareAddr, guest: guest.Addr()}
-		tr.nic.index = toChild.Attrs().Index
-		if err := ns.Do(func() (err error) { tr.nic.fd, err = packetSocket(); return err }); err != nil {
+		pr.nic = &nic{mac: toChild.Attrs().HardwareAddr, guest: guest.Addr()}
+		pr.nic.index = toChild.Attrs().Index
+		if err := ns.Do(func() (err error) { pr.nic.fd, err = packetSocket(); return err }); err != nil {
 			return nil, fmt.Errorf("open a packet socket: %w", err)
 		}
-		defer func() { go unix.Close(tr.nic.fd) }() // it waits for a grace period of RCU
+		defer func() { go unix.Close(pr.nic.fd) }() // it waits for a grace period of RCU
 	}
-	return t.try(ctx, tr)
+	return t.try(ctx, pr)
 }
 
 // misrouted asks the kernel how a namespace routes packets between its child and a peer. It returns nil if both
@@ -110,9 +110,10 @@ func misrouted(ns *netns.Namespace, ep endpoint.Endpoint, peer netip.Addr, toChi
 			continue
 		}
 		why := fmt.Sprintf("its namespace does not route packets from %s to %s by %s", way.from, way.to, way.out.Name)
-		return &Loss{trip: trip{ep: ep}, Loss: api.Loss{
+		return &Loss{probe: probe{ep: ep}, Loss: api.Loss{
 			Generation: ep.Generation,
 			Step:       api.StepNamespace,
+			Reason:     api.Lost,
 			Why:        why,
 			Inspect:    inNamespace(ep, "ip rule; ip route show table all"),
 		}}
@@ -130,9 +131,11 @@ func inNamespace(ep endpoint.Endpoint, script string) string {
 	return "nsenter " + quote.Word("--net="+ep.Namespace.Path) + " sh -c " + quote.Word(script)
 }
 
-// judgeInside corrects a "passes" if the namespace of a child at either end loses the packet. A trace begins and ends
-// at the host's link, so the probe must show that.
-func (t *Tracer) judgeInside(ctx context.Context, reply *api.TraceReply, ep *endpoint.Endpoint, peer netip.Addr) error {
+// evaluateInside corrects a "passes" if the namespace of a child at either end loses the packet. A trace begins
+// and ends at the host's link, so the probe must show that.
+func (t *Tracer) evaluateInside(
+	ctx context.Context, reply *api.TraceReply, ep *endpoint.Endpoint, peer netip.Addr,
+) error {
 	if reply.Verdict != api.Passes || ep == nil || !ep.Mode.IsChild() || t.View.Datapath() == nil {
 		return nil
 	}
@@ -140,15 +143,6 @@ func (t *Tracer) judgeInside(ctx context.Context, reply *api.TraceReply, ep *end
 	if loss == nil || err != nil {
 		return err
 	}
-	s := api.TraceStation{
-		Answer:  len(reply.Stations) > 0 && reply.Stations[len(reply.Stations)-1].Answer,
-		Outcome: api.Dropped,
-		Object:  "namespace of " + ep.Address.String(),
-		Why:     loss.Why,
-		Inspect: loss.Inspect,
-	}
-	reply.Stations = append(reply.Stations, s)
-	reply.Verdict = s.Outcome
-	reply.Because = s.Object + ": " + s.Why
+	dropAtEnd(reply, hop{Object: "namespace of " + ep.Address.String(), Why: loss.Why, Inspect: loss.Inspect})
 	return nil
 }

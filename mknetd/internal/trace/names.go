@@ -29,7 +29,7 @@ const (
 	queryPause = time.Second
 )
 
-// stillOpen is the truth about a name after the late denial of its CNAME's target.
+// stillOpen explains a name whose CNAME leads to a name that was denied after the lookup.
 const stillOpen = "A new lookup gets NXDOMAIN, as it does if a CNAME leads to a denied name. " +
 	"But the address of an earlier lookup stays open until it expires, or you deny this name too"
 
@@ -46,10 +46,11 @@ func destinationOf(text string, from end, all []endpoint.Endpoint) (to end, doma
 	return end{port: uint16(port)}, domain, nil
 }
 
-// lookUp sets the job's destination to an address of the name. If it finds none, the station
+// lookUp sets the job's destination to an address of the name. If it finds none, the hop
 // does not pass, and says why.
-func (t *Tracer) lookUp(ctx context.Context, j *job, name string) (s api.TraceStation, err error) {
-	s = api.TraceStation{Outcome: api.Passes, Object: "DNS " + name, Why: "no rule lists the name", Inspect: "mknetd endpoints " + j.sender.Generation.Short()}
+func (t *Tracer) lookUp(ctx context.Context, j *job, name string) (s hop, err error) {
+	s = hop{Outcome: api.Passes, Object: "DNS " + name, Why: "no rule lists the name"}
+	s.Inspect = "mknetd endpoints " + j.sender.Generation.Short()
 	var rules listed.Reply
 	var known []datapath.Resolved
 	dp := t.View.Datapath()
@@ -122,25 +123,25 @@ func (t *Tracer) lookUp(ctx context.Context, j *job, name string) (s api.TraceSt
 	return s, nil
 }
 
-// nameOf returns the place of a rule. For a list it adds the entry that matches the name or the address.
+// nameOf returns the document and path of a rule. For a list it adds the entry that matches the name or the address.
 func (j *job) nameOf(rule policy.Rule, name string, peer netip.Addr) string {
-	place := rule.Policy.String() + " " + rule.Path
+	where := rule.Policy.String() + " " + rule.Path
 	ofList := rule.Policy == kubepod.ListKey || (rule.Policy == policy.OwnKey && j.sender != nil && j.sender.List != "")
 	entry := allowlist.EntryOf(rule, name, peer)
 	if !ofList || entry == "" {
-		return place
+		return where
 	}
 	if allowlist.IsEveryName(entry) && j.sender != nil {
 		if l, err := lists.Of(*j.sender); err == nil && l.ActiveMode() == api.ListLearn {
 			entry = "while it learns"
 		}
 	}
-	return place + " (" + entry + ")"
+	return where + " (" + entry + ")"
 }
 
-// serverNameCheck says what a tls rule does after the SYN. A trace sends no hello.
-func (j *job) serverNameCheck() string {
-	const checked = "; " + NameCheck + ": "
+// describeSNICheck says what a tls rule does after the SYN. A trace sends no ClientHello.
+func (j *job) describeSNICheck() string {
+	const checked = "; the server name will be checked: "
 	switch {
 	case j.name == "":
 		return checked + fmt.Sprintf("it must be a name that the endpoint has resolved to %s", j.To)
@@ -151,9 +152,9 @@ func (j *job) serverNameCheck() string {
 }
 
 // askAsSender sends a query from the endpoint, so a trace opens only what the endpoint could open
-// itself. If no address comes, it makes the station say why. open has the name's addresses from earlier lookups.
+// itself. If no address comes, it makes the hop say why. open has the name's addresses from earlier lookups.
 func (t *Tracer) askAsSender(
-	ctx context.Context, j job, name string, isListed bool, open []datapath.Resolved, s *api.TraceStation,
+	ctx context.Context, j job, name string, isListed bool, open []datapath.Resolved, s *hop,
 ) ([]netip.Addr, error) {
 	server := cmp.Or(append(serversOf(*j.sender), t.View.Datapath().NameServer(), j.sender.Gateway)...)
 	wanted := j.family()
@@ -167,10 +168,10 @@ func (t *Tracer) askAsSender(
 	if err != nil {
 		return nil, err
 	}
-	found, why := addressesIn(reply, wanted)
+	found, why := addressesIn(reply, wanted, "the DNS proxy")
 	switch {
 	case len(found) > 0 && !isListed:
-		s.Why += ", but the resolver answers it, as it does for the CNAME of a listed name"
+		s.Why += ", but the DNS proxy answers it, as it does for the CNAME of a listed name"
 		return found, nil
 	case len(found) > 0:
 		return found, nil
@@ -183,9 +184,10 @@ func (t *Tracer) askAsSender(
 		s.Outcome, s.Why = api.Unknown, s.Why+", but the reply is too long for UDP: trace one of its addresses"
 		return nil, nil
 	case !isListed && reply.RCode == dns.RCodeNameError:
-		s.Outcome, s.Why = api.Dropped, s.Why+", so the resolver replies NXDOMAIN"
+		s.Outcome, s.Why = api.Dropped, s.Why+", so the DNS proxy replies NXDOMAIN"
 		return nil, nil
 	case reply.RCode == dns.RCodeNameError && len(open) > 0:
+		s.Reason = api.StillOpen
 		s.Why += ". " + stillOpen
 		for _, r := range open {
 			found = append(found, r.Addr)
@@ -201,13 +203,13 @@ func (t *Tracer) askAsSender(
 // whyNoReply looks at the resolver, and then follows one more query.
 func (t *Tracer) whyNoReply(ctx context.Context, query job) (string, error) {
 	if err := t.Resolver(); err != nil {
-		return fmt.Sprintf("the resolver does not run (%v)", err), nil
+		return fmt.Sprintf("the DNS proxy does not run (%v)", err), nil
 	}
 	path, err := t.run(ctx, query)
 	if path.Verdict == api.Dropped {
 		return fmt.Sprintf("it is dropped on its way to %s: %s", netip.AddrPortFrom(query.To, query.Port), path.Because), err
 	}
-	return fmt.Sprintf("the resolver runs, but no reply came within %s", queries*queryPause), err
+	return fmt.Sprintf("the DNS proxy runs, but no reply came within %s", queries*queryPause), err
 }
 
 // queryFor returns a query for a name's addresses. With EDNS the reply can have a reason.
@@ -252,13 +254,13 @@ func (t *Tracer) exchange(ctx context.Context, j job) (*dns.Message, error) {
 var rcodes = map[dns.RCode]string{dns.RCodeServerFailure: "SERVFAIL", dns.RCodeNameError: "NXDOMAIN", dns.RCodeRefused: "REFUSED"}
 
 // addressesIn returns the sorted addresses of a reply, and describes the reply in case it has none.
-func addressesIn(reply *dns.Message, f family) (found []netip.Addr, why string) {
+func addressesIn(reply *dns.Message, f family, server string) (found []netip.Addr, why string) {
 	if reply == nil {
 		return nil, ""
 	}
-	why = "the resolver replies " + cmp.Or(rcodes[reply.RCode], fmt.Sprintf("with code %d", reply.RCode))
+	why = server + " replies " + cmp.Or(rcodes[reply.RCode], fmt.Sprintf("with code %d", reply.RCode))
 	if reply.RCode == dns.RCodeSuccess {
-		why = fmt.Sprintf("the resolver replies without an %s address", f)
+		why = fmt.Sprintf("%s replies without an %s address", server, f)
 	}
 	for _, r := range reply.Answers {
 		if a, is := r.Body.(*dns.AResource); is && f == ipv4 {

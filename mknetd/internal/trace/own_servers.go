@@ -26,8 +26,8 @@ func (j job) asking(server netip.Addr, query []byte) job {
 func knowsServers(ep endpoint.Endpoint) bool { return ep.Mode.IsChild() || len(serversOf(ep)) > 0 }
 
 // askOwnServers resolves a name as an endpoint without the DNS proxy does: it asks each of its servers, through its
-// policies. If no address comes, it makes the station say why.
-func (t *Tracer) askOwnServers(ctx context.Context, j job, name string, s *api.TraceStation) ([]netip.Addr, error) {
+// policies. If no address comes, it makes the hop say why.
+func (t *Tracer) askOwnServers(ctx context.Context, j job, name string, s *hop) ([]netip.Addr, error) {
 	query, err := queryFor(name, j.family().record)
 	if err != nil {
 		return nil, err
@@ -39,7 +39,7 @@ func (t *Tracer) askOwnServers(ctx context.Context, j job, name string, s *api.T
 		if err != nil {
 			return nil, err
 		}
-		found, said := addressesIn(reply, j.family())
+		found, said := addressesIn(reply, j.family(), "the DNS server")
 		switch {
 		case len(found) > 0:
 			s.Why += ", so its DNS server " + server.String() + " has looked it up"

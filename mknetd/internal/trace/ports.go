@@ -22,7 +22,7 @@ func (t *Tracer) lostPort(ctx context.Context, ep endpoint.Endpoint) (*Loss, err
 		for _, port := range ports[:min(len(ports), mostPorts)] {
 			loss, err := t.tryPort(ctx, ep, port, t.peersIn(ip.Family()))
 			if loss != nil { // a firewall may admit only some clients
-				if client := realClient(port, loss.trip.arrivesBy); client.IsValid() {
+				if client := realClient(port, loss.probe.arrivesBy); client.IsValid() {
 					loss, err = t.tryPort(ctx, ep, port, []netip.AddrPort{client})
 				}
 			}
@@ -70,10 +70,10 @@ func (t *Tracer) tryPort(
 		if !isForUplink || (protocol != policy.TCP && protocol != policy.UDP) {
 			continue
 		}
-		tr := tripOf(ep, netip.AddrPortFrom(host, port.Number), protocol)
-		tr.From = client.Addr()
-		tr.arrivesBy = routes[0].LinkIndex
-		loss, err := t.try(ctx, tr)
+		pr := newProbe(ep, netip.AddrPortFrom(host, port.Number), protocol)
+		pr.From = client.Addr()
+		pr.arrivesBy = routes[0].LinkIndex
+		loss, err := t.try(ctx, pr)
 		if loss == nil {
 			return nil, err
 		}

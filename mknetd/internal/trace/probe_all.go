@@ -113,14 +113,15 @@ func (t *Tracer) deniedServers(ctx context.Context, ep endpoint.Endpoint) (*Loss
 			return nil, err
 		}
 	}
-	place := "the default of a policy"
+	denier := "the default of a policy"
 	if byRule {
-		place = (&job{sender: &ep}).nameOf(rule, "", servers[0])
+		denier = (&job{sender: &ep}).nameOf(rule, "", servers[0])
 	}
 	return &Loss{Loss: api.Loss{
 		Generation: ep.Generation,
 		Step:       api.StepDNS,
-		Why:        fmt.Sprintf("%s denies its DNS server %s", place, servers[0]),
+		Reason:     api.Lost,
+		Why:        fmt.Sprintf("%s denies its DNS server %s", denier, servers[0]),
 		Inspect:    "mknetd policy show " + ep.Address.String(),
 		Denied:     true,
 	}}, nil
@@ -130,10 +131,10 @@ func (t *Tracer) deniedServers(ctx context.Context, ep endpoint.Endpoint) (*Loss
 func (t *Tracer) denialOf(
 	ctx context.Context, ep endpoint.Endpoint, to netip.AddrPort, p policy.Protocol,
 ) (uint32, error) {
-	tr := tripOf(ep, to, p)
-	tr.endsAtLink = true
-	err := t.injector.travel(ctx, t.View.Datapath(), &tr)
-	return tr.Denial, err
+	pr := newProbe(ep, to, p)
+	pr.endsAtLink = true
+	err := t.injector.inject(ctx, t.View.Datapath(), &pr)
+	return pr.Denial, err
 }
 
 // serversOf returns the DNS servers that an endpoint asks through the host.

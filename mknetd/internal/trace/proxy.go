@@ -44,7 +44,7 @@ func (t *Tracer) tryProxy(
 	}
 	reply.Because += fmt.Sprintf(". Only a client of the proxy %s can get there, because the direct way fails: %s",
 		proxy, cause)
-	reply.Stations = slices.Insert(reply.Stations, 0, api.TraceStation{
+	reply.Stations = slices.Insert(reply.Stations, 0, hop{
 		Outcome: api.Passes,
 		Object:  "proxy " + proxy.String(),
 		Why:     fmt.Sprintf("the policy allows %s to a client that uses the proxy. A trace asks the proxy for no site", site),

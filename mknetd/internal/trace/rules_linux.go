@@ -9,8 +9,6 @@ import (
 	"io"
 	"net"
 	"net/netip"
-	"os"
-	"os/exec"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -19,14 +17,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/linux/nlio"
-	"mknet/internal/text/lazyre"
-	"mknet/internal/text/quote"
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel/nft"
+	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
 
-// rules reports the flow's packets in iptables and nf_tables.
+// rules reads the kernel's trace of the flow's packets in nf_tables, which includes iptables-nft.
 type rules struct {
 	family   family
 	owner    io.Closer // of the table
@@ -35,37 +32,37 @@ type rules struct {
 	messages chan message
 	synced   wakeup.Signal
 	lost     atomic.Bool
-	texts    map[string]map[uint64]string // by "table chain", then by handle
+	texts    map[[2]string]map[uint64]string // by table and chain, then by handle
+	outlines map[verdict]nft.Outline
 }
 
 // verdict is a rule that matched a packet, or the policy of a base chain.
 type verdict struct {
-	answer                        bool // the packet is an answer
-	family, table, chain, verdict string
-	handle                        uint64 // the rule's handle; 0: the chain's policy
+	answer                bool  // the packet is an answer
+	family                uint8 // an NFPROTO number
+	table, chain, verdict string
+	handle                uint64 // the rule's handle; 0: the chain's policy
 }
 
-// ownComment matches the comments of mknet's rules. The output leaves them out.
-var ownComment = lazyre.New(`-m comment --comment "mknet[^"]*" `)
-
-// iptables-nft uses these tables of the families ip and ip6.
-const iptablesTables = " raw mangle nat filter security "
+// familyNames are those of the nft program.
+var familyNames = map[uint8]string{unix.NFPROTO_IPV4: "ip", unix.NFPROTO_IPV6: "ip6", unix.NFPROTO_INET: "inet"}
 
 func openRules(f flow) (*rules, error) {
 	heard, err := nlio.Subscribe(nlio.Groups{Protocol: unix.NETLINK_NETFILTER, Numbers: []uint32{unix.NFNLGRP_NFTRACE}, BufferBytes: 4 << 20})
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("subscribe to the trace of nf_tables: %w", err)
 	}
 	r := &rules{
 		family:   f.family(),
 		heard:    heard,
 		messages: make(chan message, 4096),
 		synced:   wakeup.NewSignal(),
-		texts:    map[string]map[uint64]string{},
+		texts:    map[[2]string]map[uint64]string{},
+		outlines: map[verdict]nft.Outline{},
 	}
 	if r.owner, r.table, err = markFlow(f); err != nil {
 		heard.Close()
-		return nil, err
+		return nil, fmt.Errorf("add the table %s: %w", r.table, err)
 	}
 	go r.read(f)
 	return r, nil
@@ -98,7 +95,7 @@ func (r *rules) sync(ctx context.Context) (whole bool) {
 	return false
 }
 
-// read reports the kernel's trace messages until the socket is closed.
+// read queues the kernel's trace messages until the socket is closed.
 func (r *rules) read(f flow) {
 	defer close(r.synced)
 	defer close(r.messages)
@@ -135,7 +132,8 @@ func offer[T any](to chan<- T, value T) bool {
 func (r *rules) ofFlow(m *message, f flow, answers map[uint32]bool) (ours bool) {
 	if m.table != r.table {
 		m.answer, ours = answers[m.id]
-		return ours && !strings.HasPrefix(m.table, endpoint.TraceTablePrefix) && m.verdict.verdict != ""
+		ofOtherTrace := strings.HasPrefix(m.table, endpoint.TraceTablePrefix) && ownTable().MatchString(m.table)
+		return ours && !ofOtherTrace && (m.verdict.verdict != "" || m.from.IsValid())
 	}
 	chain := chains[m.chain]
 	// The kernel reuses IDs, so the first chain of a packet's way decides anew.
@@ -160,6 +158,7 @@ type message struct {
 	// Only a packet's first message from each base chain has these. ICMP has port 0.
 	from netip.Addr
 	to   netip.AddrPort
+	ttl  uint8 // or the hop limit
 }
 
 func parse(kind uint16, data []byte) (m message, ok bool) {
@@ -167,12 +166,12 @@ func parse(kind uint16, data []byte) (m message, ok bool) {
 		return m, false
 	}
 	a := nlio.Behind(data, nl.SizeofNfgenmsg)
-	m.family = map[byte]string{unix.NFPROTO_IPV4: "ip", unix.NFPROTO_IPV6: "ip6", unix.NFPROTO_INET: "inet"}[data[0]]
+	m.family = data[0]
 	m.table, m.chain, m.handle = a.Get(unix.NFTA_TRACE_TABLE).Text(), a.Get(unix.NFTA_TRACE_CHAIN).Text(), a.Get(unix.NFTA_TRACE_RULE_HANDLE).BigEndian()
 	m.id, m.link, m.mark = uint32(a.Get(unix.NFTA_TRACE_ID).BigEndian()), int(a.Get(unix.NFTA_TRACE_IIF).BigEndian()), uint32(a.Get(unix.NFTA_TRACE_MARK).BigEndian())
 	code := int32(a.Get(unix.NFTA_TRACE_VERDICT).Get(unix.NFTA_VERDICT_CODE).BigEndian())
 	network, transport := a.Get(unix.NFTA_TRACE_NETWORK_HEADER), a.Get(unix.NFTA_TRACE_TRANSPORT_HEADER)
-	m.from, m.to = addressesOf(network, transport)
+	m.from, m.to, m.ttl = readHeaders(network, transport)
 	switch {
 	case a.Get(unix.NFTA_TRACE_TYPE).BigEndian() == unix.NFT_TRACETYPE_POLICY:
 		m.handle, code = 0, int32(a.Get(unix.NFTA_TRACE_POLICY).BigEndian())
@@ -188,17 +187,17 @@ func parse(kind uint16, data []byte) (m message, ok bool) {
 	default:
 		m.verdict.verdict = map[int32]string{0: "drop", 1: "accept", 2: "stolen", 3: "queue"}[code&0xff]
 	}
-	return m, m.family != ""
+	return m, familyNames[m.family] != ""
 }
 
-// addressesOf reads the headers in a trace message, if it has them.
-func addressesOf(network, transport []byte) (from netip.Addr, to netip.AddrPort) {
+// readHeaders reads the headers in a trace message, if it has them.
+func readHeaders(network, transport []byte) (from netip.Addr, to netip.AddrPort, ttl uint8) {
 	f, size := ipv4, net.IPv4len
 	if len(network) > 0 && network[0]>>4 == 6 {
 		f, size = ipv6, net.IPv6len
 	}
 	if len(network) < int(f.headerBytes) {
-		return from, to
+		return from, to, 0
 	}
 	var port uint16
 	if network[f.protocolAt] != nft.ICMP(f.Family) && len(transport) >= 4 {
@@ -206,103 +205,38 @@ func addressesOf(network, transport []byte) (from netip.Addr, to netip.AddrPort)
 	}
 	from, _ = netip.AddrFromSlice(network[nft.SourceIn(f.Family):][:size])
 	destination, _ := netip.AddrFromSlice(network[nft.DestinationIn(f.Family):][:size])
-	return from, netip.AddrPortFrom(destination, port)
+	return from, netip.AddrPortFrom(destination, port), network[f.ttlAt]
 }
 
-// native reports whether the table is unknown to iptables.
-func (v verdict) native() bool {
-	return v.family == "inet" || !strings.Contains(iptablesTables, " "+v.table+" ")
+// actions has a hop's action for each target of iptables that changes a packet's receiver or TTL.
+var actions = map[string]string{
+	"DNAT": "dnat", "REDIRECT": "redirect", "TPROXY": "tproxy", "NETMAP": "netmap", "TTL": "ttl", "HL": "ttl",
 }
 
-// describeChain returns the name of a verdict's chain, and a command that shows it.
-func (r *rules) describeChain(v verdict) (name, command string) {
-	if v.native() {
-		name = fmt.Sprintf("nft %s %s %s", v.family, v.table, v.chain)
-		return name, fmt.Sprintf("nft -a list chain %s %s %s", v.family, quote.Word(v.table), quote.Word(v.chain))
+// outline returns what the kernel says about a rule. It is empty for a policy, and for a rule that is gone.
+func (r *rules) outline(v verdict) nft.Outline {
+	if _, known := r.outlines[v]; !known && v.handle != 0 {
+		r.outlines[v], _ = nft.OutlineByHandle(v.family, v.table, v.chain, v.handle)
 	}
-	name = fmt.Sprintf("%s %s %s", r.family.iptables, v.table, v.chain)
-	return name, fmt.Sprintf("%s -t %s -S %s", r.family.iptables, v.table, quote.Word(v.chain))
+	return r.outlines[v]
 }
 
-// text returns the rule as iptables prints it, or else its handle.
-func (r *rules) text(ctx context.Context, v verdict) string {
-	if v.handle == 0 {
-		return "policy"
-	}
-	handle := fmt.Sprintf("handle %d", v.handle)
-	if v.native() {
-		return handle
-	}
-	at := v.table + " " + v.chain
-	if r.texts[at][v.handle] == "" {
-		r.texts[at] = map[uint64]string{}
-		list, err := nft.Handles(nlio.Netfilter, r.family.Family, v.table, v.chain)
-		lines, err2 := run(ctx, r.family.iptables, "-t", v.table, "-S", v.chain)
-		var found []string
-		for _, l := range lines {
-			if rule, is := strings.CutPrefix(l, "-A "+v.chain+" "); is {
-				found = append(found, ownComment().ReplaceAllString(rule, ""))
-			}
+// name sets a hop's kind, program and rule. The rule is the text of iptables, or else the handle.
+func (r *rules) name(ctx context.Context, h *hop) {
+	var text string
+	if h.Handle != 0 && inIPTables(*h) {
+		key := [2]string{h.Table, h.Chain}
+		if texts, listed := r.texts[key]; !listed || (texts != nil && texts[h.Handle] == "") {
+			r.texts[key] = listChain(ctx, r.family, h.Table, h.Chain)
 		}
-		if err == nil && err2 == nil && len(found) == len(list) {
-			for i, h := range list {
-				r.texts[at][h] = fmt.Sprintf("rule %d: %s", i+1, found[i])
-			}
-		}
+		text = r.texts[key][h.Handle]
 	}
-	return cmp.Or(r.texts[at][v.handle], handle)
-}
-
-func run(ctx context.Context, argv ...string) ([]string, error) {
-	ctx, cancel := context.WithTimeout(ctx, nft.AnswerTime)
-	defer cancel()
-	out, err := exec.CommandContext(ctx, argv[0], argv[1:]...).Output()
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", strings.Join(argv, " "), err)
+	h.Rule = "policy"
+	if h.Handle != 0 {
+		h.Rule = cmp.Or(text, fmt.Sprintf("handle %d", h.Handle))
 	}
-	return strings.Split(string(out), "\n"), nil
-}
-
-// legacyProgram returns the program that reads the host's tables of legacy iptables, or "" if it has none.
-func legacyProgram(f family, isDefault bool) string {
-	if isDefault {
-		return f.iptables
+	h.Kind, h.Program = api.HopNFTables, "nft"
+	if inIPTables(*h) && (h.Handle == 0 || text != "") {
+		h.Kind, h.Program = api.HopIPTables, r.family.iptables
 	}
-	names, _ := os.ReadFile("/proc/thread-self/net/" + strings.Replace(f.iptables, "tables", "_tables_names", 1))
-	if _, err := exec.LookPath(f.iptables + "-legacy-save"); err != nil || len(names) == 0 {
-		return ""
-	}
-	return f.iptables + "-legacy"
-}
-
-// counters returns the packet counters of mknet's rules, and of all rules and policies that refuse. Legacy iptables
-// cannot trace single packets.
-func counters(ctx context.Context, program string) (map[string]uint64, error) {
-	lines, err := run(ctx, program+"-save", "-c")
-	out, table := map[string]uint64{}, ""
-	for _, l := range lines {
-		if name, is := strings.CutPrefix(l, "*"); is {
-			table = name
-		}
-		var chain string
-		var packets, bytes uint64
-		if n, _ := fmt.Sscanf(l, ":%s DROP [%d:%d]", &chain, &packets, &bytes); n == 3 {
-			out[table+" "+chain+" policy -j DROP"] = packets
-		}
-		_, rule, _ := strings.Cut(l, "] -A ")
-		if n, _ := fmt.Sscanf(l, "[%d:%d]", &packets, &bytes); n == 2 && (strings.HasPrefix(rule, "MK") || refuses(rule)) {
-			out[table+" "+ownComment().ReplaceAllString(rule, "")] = packets
-		}
-	}
-	return out, err
-}
-
-func refuses(rule string) bool {
-	return strings.Contains(rule, "-j DROP") || strings.Contains(rule, "-j REJECT")
-}
-
-// legacy returns true if the host uses legacy iptables.
-func legacy(ctx context.Context) bool {
-	out, err := run(ctx, "iptables", "-V")
-	return err != nil || !strings.Contains(out[0], "nf_tables")
 }

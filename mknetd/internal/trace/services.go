@@ -13,8 +13,8 @@ const serviceZone = ".svc."
 // fullName completes db.shop or db.shop.svc as the pod's search domains do, if its list has that Service.
 func (t *Tracer) fullName(sender *endpoint.Endpoint, name string) string {
 	short := strings.TrimSuffix(name, ".svc")
-	for place := range policy.MaxRules {
-		r, ok := t.View.Rule(sender.Address, policy.Egress, policy.TierGroups, place)
+	for index := range policy.MaxRules {
+		r, ok := t.View.Rule(sender.Address, policy.Egress, policy.TierGroups, index)
 		if !ok || r.Policy != kubepod.ListKey {
 			break
 		}

@@ -142,17 +142,17 @@ func (t *Tracer) probeStandIn(ctx context.Context, s standIn) (losses []api.Loss
 // missesRedirect reports whether a query for the DNS proxy was forwarded, as it is before the first rule with a name.
 // The stand-in has no chain that a child would have there.
 func (l *Loss) missesRedirect() bool {
-	return l.trip.forResolver && l.Rule != nil && l.Rule.Hook == "forward"
+	return l.probe.forResolver && l.Rule != nil && l.Rule.Hook == "forward"
 }
 
-// queriesToHost returns the trips of a stand-in to the DNS proxy, and to a DNS server on the host.
-func (t *Tracer) queriesToHost(s standIn) (queries []trip) {
+// queriesToHost returns the probes of a stand-in to the DNS proxy, and to a DNS server on the host.
+func (t *Tracer) queriesToHost(s standIn) (queries []probe) {
 	s.DNS = hostdns.ForChild(endpoint.DNS{}, t.DNS, s.DualStack(), os.DirFS("/"))
 	servers := serversOf(s.Endpoint)
 	if len(servers) == 0 {
 		return nil
 	}
-	query := tripOf(s.Endpoint, netip.AddrPortFrom(servers[0], dnsPort), policy.UDP)
+	query := newProbe(s.Endpoint, netip.AddrPortFrom(servers[0], dnsPort), policy.UDP)
 	if isLocal(query.To) {
 		queries = append(queries, query)
 	}
@@ -164,7 +164,7 @@ func (t *Tracer) queriesToHost(s standIn) (queries []trip) {
 }
 
 // tryQuery returns the loss of a query in INPUT, where children have other rules than pods.
-func (t *Tracer) tryQuery(ctx context.Context, query trip) (*Loss, error) {
+func (t *Tracer) tryQuery(ctx context.Context, query probe) (*Loss, error) {
 	if query.ep.Mode.IsChild() {
 		link, err := netlink.LinkByName(query.ep.HostLink)
 		if err == nil {
@@ -183,25 +183,25 @@ func (t *Tracer) probeWayOut(ctx context.Context, s standIn, f endpoint.Family) 
 	if len(t.Uplinks(f)) == 0 || s.IP(f).IsZero() { // health reports the first
 		return nil, nil
 	}
-	var trips []trip
+	var probes []probe
 	if proven := t.provenPeer(s, f); proven.At != 0 {
-		tr := tripOf(s.Endpoint, proven.Peer, policy.Protocol(proven.Protocol))
-		tr.proven = true
-		trips = append(trips, tr)
+		pr := newProbe(s.Endpoint, proven.Peer, policy.Protocol(proven.Protocol))
+		pr.proven = true
+		probes = append(probes, pr)
 	}
 	for _, peer := range t.peersIn(f) {
-		trips = append(trips, tripOf(s.Endpoint, peer, policy.TCP))
+		probes = append(probes, newProbe(s.Endpoint, peer, policy.TCP))
 	}
 	var ofProven, ofAny *Loss
-	for _, tr := range trips {
-		if t.hasNoWay(tr) {
+	for _, pr := range probes {
+		if t.hasNoWay(pr) {
 			continue
 		}
-		loss, err := t.try(ctx, tr)
+		loss, err := t.try(ctx, pr)
 		switch {
 		case loss == nil:
 			return nil, err
-		case !tr.proven:
+		case !pr.proven:
 			ofAny = cmp.Or(ofAny, loss)
 		case loss.Step != api.StepNAT: // an exemption from NAT may cover that peer
 			ofProven = loss
@@ -226,8 +226,8 @@ func (t *Tracer) provenPeer(s standIn, f endpoint.Family) datapath.Attempt {
 	return cmp.Or(ofPool, ofOthers)
 }
 
-// closesOnePeer reports whether a new endpoint has a way out, but none to the peer of a lost trip.
-func (t *Tracer) closesOnePeer(ctx context.Context, lost trip) (closes bool, _ error) {
+// closesOnePeer reports whether a new endpoint has a way out, but none to the peer of a lost probe.
+func (t *Tracer) closesOnePeer(ctx context.Context, lost probe) (closes bool, _ error) {
 	f := lost.family().Family
 	s, err := t.standInFor(lost.ep)
 	// The loss of a peer that has answered before, or of the last uplink, is no choice of the host's owner.
@@ -238,7 +238,7 @@ func (t *Tracer) closesOnePeer(ctx context.Context, lost trip) (closes bool, _ e
 		if loss, err := t.probeWayOut(ctx, s, f); loss != nil || err != nil {
 			return err
 		}
-		loss, err := t.try(ctx, tripOf(s.Endpoint, netip.AddrPortFrom(lost.To, lost.Port), lost.Protocol))
+		loss, err := t.try(ctx, newProbe(s.Endpoint, netip.AddrPortFrom(lost.To, lost.Port), lost.Protocol))
 		closes = loss != nil
 		return err
 	})

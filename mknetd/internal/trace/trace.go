@@ -3,9 +3,10 @@
 // rules. A verdict rests on what the kernel has reported; if that is not enough, it is Unknown.
 //
 //  1. trace.go checks the request, and names.go resolves a domain name as the sender would.
-//  2. way.go follows the packet that socket_linux.go sends. The kernel reports to rules_linux.go
-//     and to package datapath.
-//  3. stations.go describes each report, and verdict.go the end. inside_linux.go adds a child's namespace.
+//  2. way.go follows the packet that socket_linux.go sends. rules_linux.go and package datapath
+//     read the kernel's events, and iptables_linux.go reads the output of iptables.
+//  3. hops.go, firewall.go and routing.go make the hops, and verdict.go the result. inside_linux.go adds a
+//     child's namespace.
 //
 // probe.go tests the way of each endpoint, with packets that never leave the host.
 package trace
@@ -16,7 +17,6 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -39,14 +39,14 @@ type View interface {
 	// Datapath returns nil if no eBPF program runs.
 	Datapath() *datapath.Datapath
 	// Rule returns the rule with the number that the programs report.
-	Rule(a netip.Addr, d policy.Direction, tier policy.Tier, place int) (policy.Rule, bool)
+	Rule(a netip.Addr, d policy.Direction, tier policy.Tier, index int) (policy.Rule, bool)
 	// Documents returns the documents of a tier, if they are known.
 	Documents(a netip.Addr, tier policy.Tier) []policy.Key
 	UsesResolver(a netip.Addr) bool
 	// LookUpSite asks the resolver about the target of a request to the company's proxy.
 	LookUpSite(host string) (targets.Site, error)
 	// LastHop describes the shim or the NIC of a child or a guest. Packets do not show it.
-	LastHop(ctx context.Context, ep endpoint.Endpoint) (api.TraceStation, error)
+	LastHop(ctx context.Context, ep endpoint.Endpoint) (hop, error)
 }
 
 // Tracer answers trace requests. It is safe for concurrent use.
@@ -98,10 +98,10 @@ type job struct {
 	// host sends.
 	sender    *endpoint.Endpoint
 	ns        *netns.Namespace
-	lastHops  []api.TraceStation
+	lastHops  []hop
 	name      string // by which the user has named To, if any
 	paired    bool   // the sender has resolved it to To
-	mayAudit  bool   // all names resolve, so a hello without a rule may pass
+	mayAudit  bool   // all names resolve, so an SNI without a rule may pass
 	isNewName bool   // the job is a query, and the sender has no address for its name yet
 	// closedPrivate is true if a listed name has the private address To, and no rule for
 	// the name opens such addresses.
@@ -145,7 +145,7 @@ func (t *Tracer) Trace(ctx context.Context, req api.TraceRequest) (reply api.Tra
 		name = t.fullName(j.sender, domain)
 		reply, err = t.traceToName(ctx, j, name)
 	}
-	isAnswered := reply.Verdict == api.Passes && !strings.HasPrefix(reply.Because, onlyPasses)
+	isAnswered := reply.Reason == api.Answered || reply.Reason == api.PeerRefused
 	isToSite := j.sender != nil && to.ep == nil && j.Protocol == policy.TCP
 	if isAnswered || !isToSite || j.watch > 0 || t.View.Datapath() == nil {
 		return reply, err
@@ -164,23 +164,23 @@ func (t *Tracer) traceToName(ctx context.Context, j job, name string) (reply api
 	} else {
 		reply = api.TraceReply{From: j.From, Protocol: j.Protocol.String(), Port: j.Port, Verdict: lookup.Outcome, Because: lookup.Object + ": " + lookup.Why}
 	}
-	if reply.Verdict == api.Passes && strings.Contains(lookup.Why, stillOpen) {
+	if reply.Verdict == api.Passes && lookup.Reason == api.StillOpen {
 		reply.Because += ". " + stillOpen
 	}
 	reply.Stations = slices.Insert(reply.Stations, 0, lookup)
 	return reply, err
 }
 
-// runWhole is run, and then judges the namespaces of children. receiver may be nil.
+// runWhole is run, and then evaluates the namespaces of children. receiver may be nil.
 func (t *Tracer) runWhole(ctx context.Context, j job, receiver *endpoint.Endpoint) (api.TraceReply, error) {
 	reply, err := t.run(ctx, j)
 	if err != nil {
 		return reply, err
 	}
-	if err := t.judgeInside(ctx, &reply, j.sender, j.To); err != nil {
+	if err := t.evaluateInside(ctx, &reply, j.sender, j.To); err != nil {
 		return reply, err
 	}
-	err = t.judgeInside(ctx, &reply, receiver, j.From)
+	err = t.evaluateInside(ctx, &reply, receiver, j.From)
 	return reply, err
 }
 
@@ -215,9 +215,9 @@ func (t *Tracer) check(req api.TraceRequest, from, to end) (job, error) {
 	return j, nil
 }
 
-// lastHops returns the last station of the answer and of the packet, if they go to a child or
+// lastHops returns the last hop of the answer and of the packet, if they go to a child or
 // a guest.
-func (t *Tracer) lastHops(ctx context.Context, sender, receiver *endpoint.Endpoint) (hops []api.TraceStation, err error) {
+func (t *Tracer) lastHops(ctx context.Context, sender, receiver *endpoint.Endpoint) (hops []hop, err error) {
 	for i, ep := range []*endpoint.Endpoint{sender, receiver} {
 		switch {
 		case ep == nil:

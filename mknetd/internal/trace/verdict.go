@@ -4,125 +4,133 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
-	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/internal/text/quote"
 	"mknet/spec/api"
+	"mknet/spec/endpoint"
 )
 
-// reply orders the stations and gives the verdict.
+// reply completes and orders the hops, and gives the verdict.
 func (w *way) reply() api.TraceReply {
-	for i := range w.stations {
-		w.explainNAT(&w.stations[i])
+	w.blameRouting(false)
+	w.blameRouting(true)
+	for i, h := range w.hops {
+		if w.diverts(h) {
+			w.hops[i].Reason = api.Diverted
+		}
+		if h.Table != "" {
+			w.describeRule(&w.hops[i])
+		}
 	}
-	// Programs and rules report at the same time, so sort the stations.
-	slices.SortStableFunc(w.stations, func(a, b api.TraceStation) int { return w.place(a) - w.place(b) })
-	for _, answer := range []bool{false, true} {
-		l := w.leg(answer)
-		stopped := slices.ContainsFunc(w.stations, func(s api.TraceStation) bool { return s.Answer == answer && s.Outcome == api.Dropped })
-		var last []api.TraceStation
-		if l.progress == routing && !stopped {
-			last = l.missingRoute()
-		}
-		for _, s := range w.lastHops {
-			if s.Answer == answer && (s.Outcome == api.Dropped || l.progress >= through && !stopped) {
-				last = append(last, s)
-			}
-		}
-		for _, s := range last {
-			s.Answer, s.Packets = answer, 1
-			at := slices.IndexFunc(w.stations, func(next api.TraceStation) bool { return next.Answer && !answer })
+	// The events of programs and rules come on two queues, so sort the hops.
+	slices.SortStableFunc(w.hops, func(a, b hop) int { return sortKey(a) - sortKey(b) })
+	for _, h := range w.lastHops {
+		if h.Outcome == api.Dropped || (w.leg(h.Answer).progress >= through && w.dropIndex(h.Answer) < 0) {
+			h.Packets = 1
+			at := slices.IndexFunc(w.hops, func(next hop) bool { return next.Answer && !h.Answer })
 			if at < 0 {
-				at = len(w.stations)
+				at = len(w.hops)
 			}
-			w.stations = slices.Insert(w.stations, at, s)
+			w.hops = slices.Insert(w.hops, at, h)
 		}
 	}
 	out := api.TraceReply{From: w.From, To: w.To, Protocol: w.Protocol.String(), Port: w.Port}
-	out.Verdict, out.Because = w.judge()
+	out.Verdict, out.Reason, out.Because = w.evaluate()
+	if out.Reason != api.Answered {
+		out.Because += afterDiversion(w.hops)
+	}
 	if w.lost {
-		w.stations = append(w.stations, api.TraceStation{
-			Answer: w.answer.progress > unseen, Outcome: api.Unknown, Object: "incomplete", Why: "the kernel has reported more than mknetd could read, so stations may be missing",
+		w.hops = append(w.hops, hop{
+			Answer:  w.answer.progress > unseen,
+			Outcome: api.Unknown,
+			Object:  "incomplete",
+			Why:     "the kernel has sent more events than mknetd could read, so hops may be missing",
 		})
 	}
-	out.Stations = w.stations
-	w.judgeHello(&out)
+	out.Stations = w.hops
+	w.evaluateSNI(&out)
 	return out
 }
 
-// missingRoute asks the kernel for the route of a packet that has ended at the route lookup. If
-// the kernel has none, it returns that as a station.
-func (l *leg) missingRoute() []api.TraceStation {
-	link, err := netlink.LinkByIndex(l.link)
-	if err != nil { // a packet of the host has no such link, and had its route before
-		return nil
-	}
-	_, err = netlink.RouteGetWithOptions(l.to.Addr().AsSlice(), &netlink.RouteGetOptions{IifIndex: l.link, SrcAddr: l.from.AsSlice(), Mark: l.mark})
-	// The errors of ip_route_input_slow, and of the routes unreachable, prohibit and blackhole.
-	if !slices.ContainsFunc([]error{unix.ENETUNREACH, unix.EHOSTUNREACH, unix.EACCES, unix.EINVAL, unix.EXDEV}, func(e error) bool { return errors.Is(err, e) }) {
-		return nil
-	}
-	return []api.TraceStation{{
-		Outcome: api.Dropped, Object: routeObject,
-		Why:     fmt.Sprintf("the kernel has no route to %s for packets from %s on %s (%v)", l.to.Addr(), l.from, quote.Word(link.Attrs().Name), err),
-		Inspect: fmt.Sprintf("ip route get %s from %s iif %s mark %#x", l.to.Addr(), l.from, link.Attrs().Name, l.mark),
-	}}
-}
-
-const routeObject = "route"
-
-// firstDrop returns the first station that drops the packet or its answer, or nil.
-func (w *way) firstDrop() *api.TraceStation {
-	if i := slices.IndexFunc(w.stations, func(s api.TraceStation) bool { return s.Outcome == api.Dropped }); i >= 0 {
-		return &w.stations[i]
+// diversion returns the last rule of another program that has diverted the packet, or nil.
+func diversion(hops []hop) *hop {
+	for _, h := range slices.Backward(hops) {
+		if h.Reason == api.Diverted {
+			return &h
+		}
 	}
 	return nil
 }
 
-const onlyPasses = "this node lets the packet pass, but "
-
-// LacksSuccess reports whether a packet that passes has got no answer, or a refusal.
-func LacksSuccess(reply api.TraceReply) bool {
-	return strings.HasPrefix(reply.Because, onlyPasses) || strings.Contains(reply.Because, unix.ECONNREFUSED.Error())
+// afterDiversion returns the end of a sentence that names the diversion, unless that rule has dropped the packet too.
+func afterDiversion(hops []hop) string {
+	h := diversion(hops)
+	if h == nil || h.Outcome == api.Dropped {
+		return ""
+	}
+	return ", after this rule has diverted it: " + h.Object + ": " + h.Why
 }
 
-// judge returns the outcome for the packet, and the reason. The stations are in order.
-func (w *way) judge() (api.Outcome, string) {
+// dropAtEnd turns a reply that passes into a drop at one more hop.
+func dropAtEnd(reply *api.TraceReply, h hop) {
+	h.Answer = slices.ContainsFunc(reply.Stations, func(h hop) bool { return h.Answer })
+	h.Outcome = api.Dropped
+	reply.Stations = append(reply.Stations, h)
+	reply.Verdict = api.Dropped
+	reply.Reason = ""
+	reply.Because = h.Object + ": " + h.Why
+}
+
+// dropIndex returns the index of the first hop that drops in one direction, or -1.
+func (w *way) dropIndex(answer bool) int {
+	return slices.IndexFunc(w.hops, func(h hop) bool { return h.Answer == answer && h.Outcome == api.Dropped })
+}
+
+// firstDrop returns the first hop that drops the packet or its answer, or nil.
+func (w *way) firstDrop() *hop {
+	if i := slices.IndexFunc(w.hops, func(s hop) bool { return s.Outcome == api.Dropped }); i >= 0 {
+		return &w.hops[i]
+	}
+	return nil
+}
+
+// evaluate returns the outcome for the packet, with its reason as a code and as text. The hops must be in order.
+func (w *way) evaluate() (api.Outcome, endpoint.Reason, string) {
+	const onlyPasses = "this node lets the packet pass, but "
 	answers := w.To.String() + " answers"
 	drop := w.firstDrop()
 	switch {
 	case w.echo.text != "": // so a dropped packet was another one of the flow
-		return api.Passes, answers + ": " + w.echo.text
+		return api.Passes, api.Answered, answers + ": " + w.echo.text
 	case drop != nil:
-		return api.Dropped, w.whyDropped(*drop)
+		return api.Dropped, "", w.whyDropped(*drop)
 	case errors.Is(w.echo.err, unix.EPERM):
-		return api.Unknown, "cannot send the packet: a firewall rule in the sender's namespace refuses it"
+		return api.Unknown, "", "cannot send the packet: a firewall rule in the sender's namespace refuses it"
 	case !w.seen() && !w.lost && w.watch > 0:
-		return api.Unknown, "no packet of the flow came within " + w.watch.String()
+		return api.Unknown, "", "no packet of the flow came within " + w.watch.String()
 	case !w.seen() && !w.lost:
-		return api.Unknown, "no program and no rule of this node saw the packet"
+		return api.Unknown, "", "no program and no rule of this node saw the packet"
 	// With legacy iptables, the answer may come from a REJECT that the trace cannot see.
 	case w.packet.underWay() && (w.legacy || w.answer.progress < through):
-		return api.Unknown, w.lastSeen(false)
+		return api.Unknown, "", w.lastSeen(false)
 	case w.answer.underWay():
-		return api.Unknown, w.lastSeen(true)
+		return api.Unknown, "", w.lastSeen(true)
 	case errors.Is(w.echo.err, unix.ECONNREFUSED):
-		return api.Passes, answers + ": " + w.echo.err.Error()
+		return api.Passes, api.PeerRefused, answers + ": " + w.echo.err.Error()
 	case w.echo.err != nil:
-		return api.Passes, onlyPasses + "an ICMP error came back: " + w.echo.err.Error()
+		return api.Passes, api.ICMPError, onlyPasses + "an ICMP error came back: " + w.echo.err.Error()
 	case w.answer.progress >= through:
-		return api.Passes, answers
+		return api.Passes, api.Answered, answers
 	case w.lost:
-		return api.Unknown, "incomplete: reports of the kernel were lost; try again"
+		return api.Unknown, "", "incomplete: events of the kernel were lost; try again"
 	}
-	return api.Passes, onlyPasses + "no answer came"
+	return api.Passes, api.NoAnswer, onlyPasses + "no answer came"
 }
 
-func (w *way) whyDropped(s api.TraceStation) (why string) {
-	if why = s.Why; s.Object != routeObject {
+func (w *way) whyDropped(s hop) (why string) {
+	why = s.Why
+	if s.Kind != api.HopRoute {
 		why = s.Object + ": " + why
 	}
 	switch {

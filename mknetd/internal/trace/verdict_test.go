@@ -11,14 +11,14 @@ import (
 )
 
 func TestVerdict(t *testing.T) {
-	drop := []api.TraceStation{{Outcome: api.Dropped, Object: "eBPF host_egress", Why: "sg drop"}}
-	shim := []api.TraceStation{{Outcome: api.Passes, Object: "mk-shim"}}
+	drop := []hop{{Outcome: api.Dropped, Object: "eBPF host_egress", Why: "sg drop"}}
+	shim := []hop{{Outcome: api.Passes, Object: "mk-shim"}}
 	at := func(p progress) leg { return leg{progress: p} }
 	for _, c := range []struct {
-		name     string
-		way      way
-		want     string // the beginning of "verdict: because"
-		stations int
+		name string
+		way  way
+		want string // the beginning of "verdict: because"
+		hops int
 	}{
 		{"nothing seen", way{}, "unknown: no program and no rule", 0},
 		{"nothing seen, and reports lost", way{lost: true}, "unknown: incomplete", 1},
@@ -29,15 +29,27 @@ func TestVerdict(t *testing.T) {
 		{"no answer, and reports lost", way{packet: at(through), lost: true}, "unknown: incomplete", 1},
 		{"an answer, and reports lost", way{packet: at(through), answer: at(delivered), lost: true}, "passes: 192.0.2.1 answers", 1},
 		{"a router's error", way{packet: at(through), echo: echo{err: unix.EHOSTUNREACH}}, "passes: this node lets the packet pass, but an ICMP error", 0},
-		{"a RST of a rule", way{packet: at(routed), answer: at(delivered), stations: drop, echo: echo{err: unix.ECONNREFUSED}}, "dropped: eBPF", 1},
+		{
+			"a RST of a rule",
+			way{packet: at(routed), answer: at(delivered), hops: drop, echo: echo{err: unix.ECONNREFUSED}},
+			"dropped: eBPF", 1,
+		},
 		{"a RST of an unseen rule", way{legacy: true, packet: at(routed), answer: at(delivered), echo: echo{err: unix.ECONNREFUSED}}, "unknown: incomplete", 0},
-		{"another packet is dropped", way{packet: at(through), stations: drop, echo: echo{text: "connected"}}, "passes: 192.0.2.1 answers: connected", 1},
-		{"a private address", way{stations: drop, egressDenied: true, job: job{closedPrivate: true}}, "dropped: eBPF host_egress: sg drop. 192.0.2.1 is a private address", 1},
+		{
+			"another packet is dropped",
+			way{packet: at(through), hops: drop, echo: echo{text: "connected"}},
+			"passes: 192.0.2.1 answers: connected", 1,
+		},
+		{
+			"a private address",
+			way{hops: drop, egressDenied: true, job: job{closedPrivate: true}},
+			"dropped: eBPF host_egress: sg drop. 192.0.2.1 is a private address", 1,
+		},
 	} {
 		c.way.To = netip.MustParseAddr("192.0.2.1")
 		got := c.way.reply()
-		if !strings.HasPrefix(string(got.Verdict)+": "+got.Because, c.want) || len(got.Stations) != c.stations {
-			t.Errorf("%s: %+v, want %q with %d stations", c.name, got, c.want, c.stations)
+		if !strings.HasPrefix(string(got.Verdict)+": "+got.Because, c.want) || len(got.Stations) != c.hops {
+			t.Errorf("%s: %+v, want %q with %d hops", c.name, got, c.want, c.hops)
 		}
 	}
 }
@@ -46,21 +58,21 @@ func TestVerdict(t *testing.T) {
 func TestCountedDropOfAnotherFlow(t *testing.T) {
 	for reached, want := range map[progress]api.Outcome{routed: api.Dropped, through: api.Passes} {
 		w := way{legacy: true, packet: leg{progress: reached}}
-		w.count("iptables", nil, map[string]uint64{"security MKNET-TO -j DROP": 1})
+		w.count("iptables", nil, map[legacyRule]uint64{{"security", "MKNET-TO", "-j DROP"}: 1})
 		if got := w.reply(); got.Verdict != want {
 			t.Errorf("a packet with progress %d: %+v, want %s", reached, got, want)
 		}
 	}
 }
 
-// Programs and rules report on two queues, so their stations come in any order.
+// Programs and rules report on two queues, so their hops come in any order.
 func TestDropIsTheLastStation(t *testing.T) {
-	w := way{stations: []api.TraceStation{
-		{Outcome: api.Passes, Object: "eBPF to_container", Answer: true},
-		{Outcome: api.Dropped, Object: "nft ip mknet denied"},
+	w := way{hops: []hop{
+		{Outcome: api.Passes, Kind: api.HopEBPF, Program: "to_container", Object: "eBPF to_container", Answer: true},
+		{Outcome: api.Dropped, Kind: api.HopNFTables, Family: "ip", Table: "mknet", Chain: "denied"},
 		{Outcome: api.Dropped, Object: "eBPF host_egress"},
 		{Outcome: api.Passes, Object: "iptables mangle PREROUTING"},
-		{Outcome: api.Passes, Object: "eBPF from_container"},
+		{Outcome: api.Passes, Kind: api.HopEBPF, Program: "from_container", Object: "eBPF from_container"},
 	}}
 	var got []string
 	for _, s := range w.reply().Stations {

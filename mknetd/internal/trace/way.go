@@ -43,14 +43,15 @@ type leg struct {
 	to     netip.AddrPort
 	link   int // index of the link on which it came
 	mark   uint32
-	toHost bool // it has reached INPUT
+	toHost bool  // it has reached INPUT
+	ttl    uint8 // or the hop limit, when it was last seen
 }
 
 func (l *leg) reach(p progress) { l.progress = max(l.progress, p) }
 
 func (l *leg) underWay() bool { return l.progress > unseen && l.progress < through }
 
-// way collects the stations of a packet and its answer.
+// way collects the hops of a packet and its answer.
 type way struct {
 	job
 	view     View
@@ -59,15 +60,15 @@ type way struct {
 	rules    *rules          // nil: the kernel cannot trace nf_tables
 	legacy   bool            // iptables is not part of nf_tables
 
-	stations       []api.TraceStation
-	packets        map[time.Duration]*judged // packets in eBPF programs, by their start time
+	hops           []hop
+	packets        map[time.Duration]*evaluation // packets in eBPF programs, by their start time
 	packet, answer leg
 	echo           echo // what our own socket got
-	lost           bool // reports of the kernel
+	lost           bool // events of the kernel
 	egressDenied   bool // by a rule of the sender's policy
 	byOrigin       bool // see datapath.TraceEvent
 	relayed        bool // the link has given the packet to the HTTP relay
-	checksHello    bool // a tls or http rule of the groups has admitted the packet
+	checksName     bool // a tls or http rule of the groups has admitted the packet
 }
 
 func (w *way) leg(answer bool) *leg {
@@ -79,17 +80,17 @@ func (w *way) leg(answer bool) *leg {
 
 // run follows a packet and its answer.
 func (t *Tracer) run(ctx context.Context, j job) (reply api.TraceReply, err error) {
-	w := &way{job: j, view: t.View, send: t.send, legacy: legacy(ctx), packets: map[time.Duration]*judged{}}
+	w := &way{job: j, view: t.View, send: t.send, legacy: isLegacy(ctx), packets: map[time.Duration]*evaluation{}}
 	if w.rules, err = openRules(j.flow); err == nil {
 		defer w.rules.close()
 	} else if !w.legacy {
 		return reply, fmt.Errorf("trace the rules: %w", err)
 	}
-	var before, after map[string]uint64
+	var before, after map[legacyRule]uint64
 	counted := legacyProgram(j.family(), w.legacy)
 	if counted != "" {
 		if before, err = counters(ctx, counted); err != nil {
-			return reply, fmt.Errorf("trace the rules: %w", err)
+			return reply, fmt.Errorf("read the counters of legacy iptables: %w", err)
 		}
 	}
 	if dp := t.View.Datapath(); dp != nil && j.inject == nil { // the programs do not report a probe
@@ -111,14 +112,14 @@ func (t *Tracer) run(ctx context.Context, j job) (reply api.TraceReply, err erro
 	}
 	if counted != "" {
 		if after, err = counters(ctx, counted); err != nil {
-			return reply, fmt.Errorf("trace the rules: %w", err)
+			return reply, fmt.Errorf("read the counters of legacy iptables: %w", err)
 		}
 		w.count(counted, before, after)
 	}
 	return w.reply(), nil
 }
 
-// follow collects reports until the answer has come or its time is over.
+// follow collects events until the answer has come or its time is over.
 func (w *way) follow(ctx context.Context) (err error) {
 	if w.watch > 0 {
 		err = w.collect(ctx, w.watch, w.seen)
@@ -127,7 +128,7 @@ func (w *way) follow(ctx context.Context) (err error) {
 			err = w.collect(ctx, answerWait, func() bool { return false })
 		}
 	} else {
-		err = w.probe(ctx)
+		err = w.sendPacket(ctx)
 	}
 	if err == nil {
 		err = w.catchUp(ctx)
@@ -140,8 +141,8 @@ func (w *way) follow(ctx context.Context) (err error) {
 	return err
 }
 
-// probe sends the packet. The reports wait in their queues meanwhile.
-func (w *way) probe(ctx context.Context) error {
+// sendPacket sends the packet. The events wait in their queues meanwhile.
+func (w *way) sendPacket(ctx context.Context) error {
 	if w.inject != nil {
 		return w.inject(ctx)
 	}
@@ -150,7 +151,7 @@ func (w *way) probe(ctx context.Context) error {
 		return err
 	}
 	defer s.close()
-	if s.onLink { // the endpoint gets the answer, so only the stations show it
+	if s.onLink { // the endpoint gets the answer, so only the hops show it
 		err := w.collect(ctx, answerWait, w.answered)
 		if w.answered() && s.wasReset() {
 			w.echo.err = unix.ECONNREFUSED
@@ -172,8 +173,8 @@ func (w *way) mayBeQueued() bool {
 	return w.packet.underWay() || w.answer.underWay() || w.watch == 0 && !w.seen()
 }
 
-// reports returns the queues of the programs and the rules. A missing one is nil.
-func (w *way) reports() (events <-chan datapath.TraceEvent, messages <-chan message) {
+// queues returns the event queues of the programs and the rules. A missing one is nil.
+func (w *way) queues() (events <-chan datapath.TraceEvent, messages <-chan message) {
 	if w.programs != nil {
 		events = w.programs.Events()
 	}
@@ -185,9 +186,9 @@ func (w *way) reports() (events <-chan datapath.TraceEvent, messages <-chan mess
 
 var errDeaf = errors.New("trace: cannot read the kernel's messages any more")
 
-// collect takes reports until done is true, or the time is over.
+// collect takes events until done is true, or the time is over.
 func (w *way) collect(ctx context.Context, limit time.Duration, done func() bool) error {
-	events, messages := w.reports()
+	events, messages := w.queues()
 	for over := time.After(limit); !done(); {
 		select {
 		case ev, open := <-events:
@@ -209,7 +210,7 @@ func (w *way) collect(ctx context.Context, limit time.Duration, done func() bool
 	return nil
 }
 
-// catchUp takes all reports that the kernel has made until now, however late their readers are.
+// catchUp takes all events that the kernel has sent until now, however late their readers are.
 func (w *way) catchUp(ctx context.Context) error {
 	if w.programs != nil {
 		lost, err := w.programs.Sync()
@@ -221,7 +222,7 @@ func (w *way) catchUp(ctx context.Context) error {
 	if w.rules != nil && !w.rules.sync(ctx) {
 		w.lost = true
 	}
-	events, messages := w.reports()
+	events, messages := w.queues()
 	for range len(events) {
 		w.program(<-events)
 	}

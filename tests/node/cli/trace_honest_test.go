@@ -131,7 +131,9 @@ func TestTraceAsksTheResolverNow(t *testing.T) {
 		defer netlab.Run(t, iptables, append([]string{"-D"}, publish...)...)
 		for _, c := range []traced{
 			{"listed", []string{"box", "ok.test:80"}, 0, []string{"listed by endpoint egress[0]: " + f.Site(), "PASSES"}},
-			{"no such name", []string{"box", "typo.test:80"}, 1, []string{"DROPPED: DNS typo.test: listed by", "the resolver replies"}},
+			{"no such name", []string{"box", "typo.test:80"}, 1, []string{
+				"DROPPED: DNS typo.test: listed by", "the DNS proxy replies",
+			}},
 			{"private", []string{"box", "intranet.test:80"}, 1, []string{"DROPPED: ", "private: true"}},
 			{"a published port", []string{"box", "here.test:8080"}, 1, []string{"DROPPED: ", "NAT has changed the destination to " + web, "published port"}},
 			{"not resolved yet", []string{"box", "ok.new.test:80", "--watch=1s"}, 1, []string{"UNKNOWN: DNS ok.new.test"}},
@@ -143,6 +145,8 @@ func TestTraceAsksTheResolverNow(t *testing.T) {
 	if err := resolver.Stop(); err != nil {
 		t.Fatal(err)
 	}
-	traced{"resolved before the resolver ended", []string{"box", "ok.test:80"}, 1, []string{"DROPPED: DNS ok.test", "the resolver does not run"}}.run(t, n)
+	traced{"resolved before the resolver ended", []string{"box", "ok.test:80"}, 1, []string{
+		"DROPPED: DNS ok.test", "the DNS proxy does not run",
+	}}.run(t, n)
 	n.DoctorNames(t, "the DNS proxy does not run")
 }

@@ -13,9 +13,9 @@ import (
 
 	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/commands/subcmd"
-	"mknet/mknetd/internal/trace"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
+	"mknet/spec/endpoint"
 )
 
 const traceHelp = `Trace sends a packet from FROM to TO, and shows each hook that it and its reply
@@ -30,8 +30,8 @@ container ID, or a prefix of a generation. TO may also be an entry of a list: a
 domain name, which means port 443, a URL, NAME:PORT/udp, NAME/icmp or localhost:PORT.
 An address or an endpoint without a port gets a ping. For a name, mknetd first asks
 the DNS server of FROM, through its policies. If replicas share a name, each is traced, up
-to 16 packets. The packet is IPv6 if an address is, or with -6. It counts as a flow of
-FROM, also for a job's --fail-on-denial and learning.
+to 16 packets. The packet is IPv6 if an address is, or with -6. Only flows --traces
+shows its records.
 
   mknetd trace agent example.org
   mknetd trace web 10.66.0.3:5432
@@ -126,18 +126,19 @@ func traceAnswer(req specapi.TraceRequest, x specapi.TraceReply) string {
 	}
 	switch x.Verdict {
 	case specapi.Passes:
-		checksName := func(s specapi.TraceStation) bool { return strings.Contains(s.Why, trace.NameCheck) }
-		if slices.ContainsFunc(x.Stations, checksName) {
+		has := func(reason endpoint.Reason) bool {
+			return slices.ContainsFunc(x.Stations, func(hop specapi.TraceStation) bool { return hop.Reason == reason })
+		}
+		if has(specapi.ChecksSNI) {
 			action += ", with a check of the TLS server name"
 		}
-		checksHost := func(s specapi.TraceStation) bool { return strings.Contains(s.Why, trace.HostCheck) }
-		if slices.ContainsFunc(x.Stations, checksHost) {
+		if has(specapi.ChecksHost) {
 			action += ", with a check of the HTTP Host"
 		}
-		if trace.LacksSuccess(x) {
-			return fmt.Sprintf("allowed: %s may %s (%s)", req.From, action, x.Because)
+		if x.Reason == specapi.Answered || x.Reason == specapi.PortForwarded {
+			return fmt.Sprintf("yes: %s may %s (%s)", req.From, action, x.Because)
 		}
-		return fmt.Sprintf("yes: %s may %s (%s)", req.From, action, x.Because)
+		return fmt.Sprintf("allowed: %s may %s (%s)", req.From, action, x.Because)
 	case specapi.Dropped:
 		return fmt.Sprintf("no: %s cannot %s (%s)", req.From, action, x.Because)
 	}
@@ -183,7 +184,7 @@ func traceReplicas(ctx context.Context, c *client.Client, req specapi.TraceReque
 	return each
 }
 
-// marks make the dropping station easy to find.
+// marks make the dropping hop easy to find.
 var marks = map[specapi.Outcome]string{specapi.Passes: "ok", specapi.Dropped: "DROP", specapi.Unknown: "?"}
 
 func showTrace(w io.Writer, x specapi.TraceReply) {

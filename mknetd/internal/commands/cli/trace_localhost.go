@@ -12,6 +12,7 @@ import (
 	"mknet/mknetd/internal/traits"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
+	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )
 
@@ -25,6 +26,7 @@ func traceLocalhost(ctx context.Context, c *client.Client, from string, to trace
 	ep := found[0] // replicas are of one kind
 	protocol, ok := policy.ParseProtocol(cmp.Or(to.protocol, "tcp"))
 	s := specapi.TraceStation{Outcome: specapi.Dropped, Object: "the host's localhost"}
+	var reason endpoint.Reason
 	switch {
 	case !ok:
 		return specapi.TraceReply{}, fmt.Errorf("--proto %q: must be icmp, tcp or udp", to.protocol)
@@ -47,7 +49,8 @@ func traceLocalhost(ctx context.Context, c *client.Client, from string, to trace
 		}
 		if slices.Contains(open.Localhost, to.port) {
 			s.Outcome = specapi.Passes
-			s.Why = "the relay has this port; trace has not tried the server"
+			reason = specapi.PortForwarded
+			s.Why = "mknet forwards this port; trace has not tried the server"
 		}
 	}
 	return specapi.TraceReply{
@@ -57,6 +60,7 @@ func traceLocalhost(ctx context.Context, c *client.Client, from string, to trace
 		Port:     to.port,
 		Stations: []specapi.TraceStation{s},
 		Verdict:  s.Outcome,
+		Reason:   reason,
 		Because:  s.Object + ": " + s.Why,
 	}, nil
 }

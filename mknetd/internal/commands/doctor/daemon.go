@@ -130,6 +130,9 @@ func checkObjects(_ context.Context, n *Input) []Finding {
 		if kind := root[d.Generation]; kind != "" && d.Kind != kind && !d.Orphan {
 			continue
 		}
+		if n.routesHidden && d.Kind == links.KindRoute && d.Where == endpoint.InHost && !d.Orphan {
+			continue // the check of a route is a lookup, which fails for the same cause
+		}
 		c := cause{d.Kind, d.Orphan, d.Reason == endpoint.HiddenRoute}
 		if groups[c] == nil {
 			order = append(order, c)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"mknet/internal/text/cure"
 	"mknet/mknetd/internal/records"
@@ -16,19 +15,21 @@ import (
 // of cause, and probe all that are left.
 
 func checkDenials(ctx context.Context, n *Input) []Finding {
-	return n.reportLosses(ctx, func(l api.Loss) bool {
-		return (l.Rule != nil && isOfIPTables(*l.Rule)) || strings.Contains(l.Why, "legacy iptables")
-	})
+	return n.reportLosses(ctx, func(l api.Loss) bool { return isCausedBy(l, api.HopIPTables, api.HopLegacy) })
 }
 
 func checkNFTables(ctx context.Context, n *Input) []Finding {
-	return n.reportLosses(ctx, func(l api.Loss) bool { return l.Rule != nil })
+	return n.reportLosses(ctx, func(l api.Loss) bool { return isCausedBy(l, api.HopIPTables, api.HopNFTables) })
 }
 
 func checkRoutes(ctx context.Context, n *Input) []Finding {
-	return n.reportLosses(ctx, func(l api.Loss) bool {
-		return l.Step == api.StepUplink || strings.Contains(l.Why, ": route: ")
-	})
+	return n.reportLosses(ctx, func(l api.Loss) bool { return l.Step == api.StepUplink || isCausedBy(l, api.HopRoute) })
+}
+
+// isCausedBy reports whether a hop of one of these kinds has caused a loss. A loss without a reason may have any cause,
+// because an older mknetd has sent it.
+func isCausedBy(l api.Loss, kinds ...string) bool {
+	return l.Reason == "" || (l.Hop != nil && slices.Contains(kinds, l.Hop.Kind))
 }
 
 func checkProbe(ctx context.Context, n *Input) []Finding {
@@ -53,6 +54,9 @@ func (n *Input) reportLosses(ctx context.Context, wanted func(api.Loss) bool) (f
 		hasCause := func(l api.Loss) bool { return causeOf(l) == cause }
 		alike := slices.DeleteFunc(slices.Clone(n.losses), func(l api.Loss) bool { return !hasCause(l) })
 		n.losses = slices.DeleteFunc(n.losses, hasCause)
+		if slices.ContainsFunc(alike, func(l api.Loss) bool { return l.Reason == api.NoRouteBack }) {
+			n.routesHidden = true
+		}
 		found = append(found, n.lossFinding(alike))
 	}
 }
@@ -100,15 +104,17 @@ func (n *Input) differs(gen endpoint.Generation) bool {
 	})
 }
 
-// causeOf is equal for losses that one change mends.
+// causeOf returns a key that is equal for losses with one fix.
 func causeOf(l api.Loss) string {
 	switch {
-	case l.Rule == nil:
-		return fmt.Sprint(l.Step, l.Denied)
-	case l.Rule.Table == firewalldTable:
+	case l.Rule != nil && l.Rule.Table == firewalldTable:
 		return firewalldTable
+	case l.Rule != nil:
+		return fmt.Sprintln(l.Rule.Family, l.Rule.Table, l.Rule.Chain, l.Rule.Handle)
+	case l.Hop != nil: // a route has only its kind
+		return fmt.Sprintln(l.Hop.Kind, l.Hop.Family, l.Hop.Table, l.Hop.Chain, l.Hop.Rule)
 	}
-	return fmt.Sprint(l.Rule.Family, l.Rule.Table, l.Rule.Chain, l.Rule.Handle)
+	return fmt.Sprint(l.Step, l.Denied)
 }
 
 func (n *Input) lossFinding(losses []api.Loss) Finding {
@@ -126,8 +132,14 @@ func (n *Input) lossFinding(losses []api.Loss) Finding {
 	if len(affected) > 0 {
 		name = nameAffected(affected, "")
 	}
+	args := endpoint.Args{"step": string(first.Step)}
+	if h := first.Hop; h != nil && h.Table != "" {
+		args["family"], args["table"], args["chain"], args["rule"] = h.Family, h.Table, h.Chain, h.Rule
+	}
 	return Finding{
-		What: fmt.Sprintf("the probe of %s fails in the step %s: %s", name, first.Step, first.Why),
-		Do:   n.lossAdvice(losses, affected),
+		Reason: first.Reason,
+		Args:   args,
+		What:   fmt.Sprintf("the probe of %s fails in the step %s: %s", name, first.Step, first.Why),
+		Do:     n.lossAdvice(losses, affected),
 	}
 }

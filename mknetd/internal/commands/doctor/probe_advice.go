@@ -4,6 +4,7 @@ package doctor
 // name and their pool together: other machines can have an address of a pool, and other programs a link with "lxc".
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os/exec"
@@ -20,39 +21,43 @@ import (
 const (
 	firewalldTable = "firewalld"
 	unlessWanted   = "nothing if you want that. Otherwise "
+	changeRule     = "change the rule or route"
 )
 
 // stepAdvice says what to do about a loss in a step.
 var stepAdvice = map[api.ProbeStep]string{
 	api.StepNamespace: "remove the foreign rule, route or queue, or have the child's runtime call DEL and ADD",
-	api.StepHost:      unlessWanted + "change the rule or route",
+	api.StepHost:      unlessWanted + changeRule,
 	api.StepNAT:       "remove the rule that keeps the packet from conntrack or from mknet's NAT",
 	api.StepUplink: "check the uplink's cable, qdisc, switch and router. If it is a port of a bridge or bond, " +
 		"move its addresses and routes there",
 	api.StepReply: "change the rule, route or filter that drops replies from the uplink",
 	api.StepDNS:   unlessWanted + "open the way to the DNS server, or set resolver.nameservers",
-	api.StepPort:  unlessWanted + "change the rule or route",
+	api.StepPort:  unlessWanted + changeRule,
+}
+
+// reasonAdvice says what to do about a cause, whichever step has lost the packet.
+var reasonAdvice = map[endpoint.Reason]string{
+	api.Diverted:    unlessWanted + "remove the rule, or start the proxy that it leads to and let the packets reach it",
+	api.TTLExpires:  "remove the rule, or raise its value. A child has one more router on its way than a pod",
+	api.NoRouteBack: "remove the routing rule or route that keeps packets from the links of the endpoints",
 }
 
 // lossAdvice says what to do about losses with one cause.
 func (n *Input) lossAdvice(losses []api.Loss, affected []endpoint.Endpoint) string {
 	first := losses[0]
-	advice := stepAdvice[first.Step]
+	condition, advice := unlessWanted, stepAdvice[first.Step]
 	ofPool := slices.ContainsFunc(losses, func(l api.Loss) bool { return l.Pool != "" })
 	if (ofPool && first.Step == api.StepHost) || first.Step == api.StepPort {
-		advice = "if your firewall allows only some machines, set the key probePeers to one of them. " +
-			"Otherwise change the rule or route"
+		condition = "if your firewall allows only some machines, set the key probePeers to one of them. Otherwise "
+		advice = condition + changeRule
 	}
 	if first.Rule != nil {
 		if accept := n.acceptAdvice(first, ofPool, affected); accept != "" {
-			condition, hasRule := strings.CutSuffix(advice, "change the rule or route")
-			if !hasRule {
-				condition = unlessWanted
-			}
 			return condition + accept
 		}
 	}
-	return advice + ". To see it: " + cure.AsRoot("sh -c "+quote.Word(first.Inspect))
+	return cmp.Or(reasonAdvice[first.Reason], advice) + ". To see it: " + cure.AsRoot("sh -c "+quote.Word(first.Inspect))
 }
 
 // nftName matches the names that nft reads as one word. It joins its arguments, so a shell's quotes do not help.

@@ -1,6 +1,7 @@
 package nft
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -20,6 +21,7 @@ type Outline struct {
 	Target      string // as iptables names it: "ACCEPT", "REJECT", a chain; empty: none
 	Comment     string // of iptables' match "comment"
 	Conditional bool   // false: the rule applies to all packets
+	Statement   string // a statement of nftables, by the name of iptables' target: DNAT, REDIRECT, TPROXY or TTL
 }
 
 // Outlines describes the rules of a chain, in order. A missing chain has none. Unlike
@@ -34,6 +36,17 @@ func Outlines(c *nlio.Conn, f endpoint.Family, table, chain string) ([]Outline, 
 		return nil, fmt.Errorf("read chain %s of table %s: %w", chain, table, err)
 	}
 	return list, nil
+}
+
+// OutlineByHandle describes one rule. family is an NFPROTO number, so the table may be of the family inet.
+func OutlineByHandle(family uint8, table, chain string, handle uint64) (o Outline, _ error) {
+	req := nlio.NetfilterRequestIn(family, unix.NFNL_SUBSYS_NFTABLES, unix.NFT_MSG_GETRULE, 0,
+		nlio.Text(unix.NFTA_RULE_TABLE, table), nlio.Text(unix.NFTA_RULE_CHAIN, chain),
+		nl.NewRtAttr(unix.NFTA_RULE_HANDLE, nl.BEUint64Attr(handle)))
+	if err := nlio.Netfilter.Each(req, func(rule nlio.Attrs) { o = OutlineOf(rule) }); err != nil {
+		return o, fmt.Errorf("read rule %d in chain %s of table %s: %w", handle, chain, table, err)
+	}
+	return o, nil
 }
 
 // OutlineOf describes a rule that the kernel has sent.
@@ -89,7 +102,27 @@ func (o *Outline) add(kind string, data nlio.Attrs) {
 		}
 	default:
 		o.Conditional = true
+		o.Statement = cmp.Or(statementOf(kind, data), o.Statement)
 	}
+}
+
+// statementOf returns an expression's value for Outline.Statement, or "".
+func statementOf(kind string, data nlio.Attrs) string {
+	const hopLimitAt, ttlAt = 7, 8 // nft writes the TTL together with the next byte
+	at, size := data.Get(unix.NFTA_PAYLOAD_OFFSET).BigEndian(), data.Get(unix.NFTA_PAYLOAD_LEN).BigEndian()
+	writesIPHeader := kind == "payload" && data.Get(unix.NFTA_PAYLOAD_SREG) != nil &&
+		data.Get(unix.NFTA_PAYLOAD_BASE).BigEndian() == unix.NFT_PAYLOAD_NETWORK_HEADER
+	switch {
+	case kind == "nat" && data.Get(unix.NFTA_NAT_TYPE).BigEndian() == unix.NFT_NAT_DNAT:
+		return "DNAT"
+	case kind == "redir":
+		return "REDIRECT"
+	case kind == "tproxy":
+		return "TPROXY"
+	case writesIPHeader && (at == hopLimitAt || at == ttlAt) && size <= 2:
+		return "TTL"
+	}
+	return ""
 }
 
 // Handles returns the handles of a chain's rules, in order.

@@ -1,0 +1,146 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/node"
+)
+
+const probeChecks = "denials,nftables,routes,probe"
+
+// blamed is a foreign rule or route that cuts off a child. doctor and trace must name it with words, and the command
+// in doctor's advice must print shown.
+type blamed struct {
+	name               string
+	family             netlab.Family
+	make, words, shown string
+}
+
+func nftRule(table, kind, hook, rule string) string {
+	return fmt.Sprintf("nft 'add table %s; add chain %[1]s c { type %s hook %s priority -150; }; "+
+		"add rule %[1]s c counter comment \"DNAT\"; add rule %[1]s c %[4]s'", table, kind, hook, rule)
+}
+
+const removeTables = `for table in "ip site" "ip6 mknet-site" "inet mknet" "inet site" "ip mknet-shares-x"; do
+	nft "add table $table; delete table $table"; done; nft "add chain ip nat c; delete chain ip nat c"`
+
+var namedHandle = regexp.MustCompile(`nft (\S+ \S+ \S+): (handle \d+)`)
+
+// wantBlame waits for doctor's one finding, pastes its command, and deletes the rule that it names.
+func (c blamed) wantBlame(t *testing.T, n *node.Node, alsoCheck func()) {
+	var found []string
+	netlab.Eventually(t, node.Patience/3, func() error {
+		found = n.Doctor(t, probeChecks)
+		if len(found) == 0 {
+			return errors.New("doctor finds nothing")
+		}
+		return nil
+	})
+	if len(found) != 1 || !strings.Contains(found[0], c.words) || strings.Contains(found[0], "MKNET-PRE") {
+		t.Fatalf("doctor finds %q, want one finding with %q", found, c.words)
+	}
+	alsoCheck()
+	_, command, _ := strings.Cut(found[0], "To see it: ")
+	listing := netlab.Run(t, "sh", "-ec", command)
+	netlab.Contains(t, listing, c.shown)
+	if all := namedHandle.FindAllStringSubmatch(found[0], -1); all != nil {
+		rule := all[len(all)-1]
+		netlab.Run(t, "nft", "delete rule "+rule[1]+" "+rule[2])
+	} else {
+		netlab.Shell(t, strings.NewReplacer(" -I ", " -D ", "rule add", "rule del").Replace(c.make))
+	}
+}
+
+func TestDoctorAndTraceBlameTheCause(t *testing.T) {
+	t.Setenv("SUDO_UID", "")
+	n := node.NewDual(t, "auditInterval: 0s")
+	v4, v6 := netlab.IPv4, netlab.IPv6
+
+	t.Run("requests expire at the first router", func(t *testing.T) {
+		c := blamed{"", v6, "ip6tables -t mangle -I POSTROUTING -o up0 -j HL --hl-set 1", "--hl-set 1 (ttl)", "-j HL"}
+		netlab.Shell(t, c.make)
+		c.wantBlame(t, n, func() {})
+	})
+
+	transparent := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
+		return c.Control(func(fd uintptr) {
+			netlab.Must(t, unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_TRANSPARENT, 1))
+		})
+	}}
+	proxy, err := transparent.Listen(t.Context(), "tcp4", ":3129")
+	netlab.Must(t, err)
+	defer proxy.Close()
+	child := n.BootWorkload(t, "multikernel", "child", nil)
+	servers := map[netlab.Family]string{}
+	for _, f := range []netlab.Family{v4, v6} {
+		servers[f] = netlab.ServeTCP(t, n.Internet, netlab.At(f.Internet, 8080))
+	}
+	const port, ofIPTables = "tcp dport 8080 ", " -I PREROUTING -p tcp --dport 8080 -j "
+	const byMap = "dnat ip to tcp dport map { 8080 : " + netlab.HostAddr + " }"
+	for _, c := range []blamed{
+		{"redirect", v6, nftRule("ip6 mknet-site", "nat", "prerouting", port+"redirect to :9"), "(redirect)", "redirect to"},
+		{"dnat by a map", v4, nftRule("inet mknet", "nat", "prerouting", byMap), "(dnat)", "dnat ip to"},
+		{"nft in the table nat", v4, nftRule("ip nat", "nat", "prerouting", port+"redirect"), "(redirect)", "redirect"},
+		{"tproxy", v4, nftRule("ip site", "filter", "prerouting", port+"tproxy to :3129"), "(tproxy)", "tproxy to"},
+		{"TPROXY", v4, "iptables -t mangle" + ofIPTables + "TPROXY --on-port 9", "no transparent proxy", "-j TPROXY"},
+		{"NETMAP", v4, "iptables -t nat" + ofIPTables + "NETMAP --to " + netlab.HostAddr, "(netmap)", "-j NETMAP"},
+		{"legacy", v6, "ip6tables-legacy -t nat" + ofIPTables + "REDIRECT", "-j REDIRECT (counted", "REDIRECT"},
+		{"ttl", v4, nftRule("ip site", "filter", "forward", "ip ttl set 1"), "(ttl)", "ttl set 1"},
+		{"hop limit", v6, nftRule("inet site", "filter", "prerouting", port+"ip6 hoplimit set 1"), "(ttl)", "hoplimit set"},
+		{"TTL of replies", v4, "iptables -t mangle -I PREROUTING -i up0 -j TTL --ttl-set 2", "2 (ttl)", "-j TTL"},
+		{"blackhole", v4, "ip rule add pref 50 to 172.30.0.0/16 blackhole", "has no route back", "blackhole"},
+		{"unreachable", v6, "ip -6 rule add pref 50 to " + v6.Internet + " unreachable", "route: the kernel", "unreachable"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			server := servers[c.family]
+			netlab.Shell(t, c.make)
+			defer netlab.Shell(t, removeTables)
+			stop := node.KeepTrying(t, child.Namespace, server)
+			c.wantBlame(t, n, func() {
+				said := n.Command("trace", "child", server)
+				answer, _, _ := strings.Cut(said, "\n")
+				if strings.HasPrefix(answer, "yes") || !strings.Contains(answer, strings.TrimPrefix(c.words, "route: ")) {
+					t.Errorf("trace must name %q in its first line:\n%s", c.words, said)
+				}
+			})
+			stop()
+			netlab.MustConnect(t, child.Namespace, server)
+		})
+	}
+
+	t.Run("a TTL that is high enough", func(t *testing.T) {
+		netlab.Shell(t, nftRule("ip site", "filter", "forward", "ip ttl set 2"))
+		defer netlab.Shell(t, removeTables)
+		netlab.MustConnect(t, child.Namespace, servers[v4])
+		wantFinding(t, n, probeChecks)
+		n.WantTrace(t, "child", servers[v4], "yes: ")
+	})
+
+	t.Run("names and comments decide nothing", func(t *testing.T) {
+		netlab.Shell(t, `iptables -t mangle -I PREROUTING -m comment --comment "before -j DNAT --to x"
+			iptables-legacy -I FORWARD -m comment --comment "no -j DROP here"
+			nft 'table ip mknet-shares-x { chain MKNET-IN { type filter hook forward priority 0; policy drop; }; }'`)
+		defer netlab.Shell(t, "iptables -t mangle -F PREROUTING; iptables-legacy -F; "+removeTables)
+		follow(t, n, probeChecks, "nft ip mknet-shares-x MKNET-IN: policy (drop)", "for now: ")
+		netlab.MustConnect(t, child.Namespace, servers[v4])
+		n.WantTrace(t, "child", servers[v4], "yes: ")
+	})
+
+	t.Run("a table with a blackhole gives one finding", func(t *testing.T) {
+		netlab.Shell(t, "ip route add blackhole default table 77; ip rule add pref 50 to 172.30.0.0/16 lookup 77")
+		defer netlab.Shell(t, "ip rule del pref 50; ip route flush table 77")
+		found := n.Doctor(t)
+		if len(found) != 1 || !strings.Contains(found[0], "routing rule") {
+			t.Errorf("doctor finds %q, want one finding about a routing rule", found)
+		}
+	})
+}
