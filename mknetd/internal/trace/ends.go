@@ -42,7 +42,7 @@ func endOf(text string, f endpoint.Family, all []endpoint.Endpoint) (end, error)
 	case noAddr == nil:
 		return end{addr: addr, port: uint16(port)}, nil
 	}
-	return end{}, api.Errorf(api.NotFound, "%q: is no address and no endpoint (see `mknetd endpoints`)", text)
+	return end{}, api.Errorf(api.NotFound, "%q: is no address and no endpoint", text)
 }
 
 // withOneLink chooses for a name whose container has several networks, and leaves out its other

@@ -87,7 +87,7 @@ func (t *Tracer) lookUp(ctx context.Context, j *job, name string) (s hop, err er
 		}
 	case !isListed && !rules.Filtered:
 		if found, err = net.DefaultResolver.LookupNetIP(ctx, j.family().network, name+"."); err != nil {
-			return s, api.Errorf(api.NotFound, "%q: is no endpoint (see `mknetd endpoints`), and has no %s address: %v", name, j.family(), err)
+			return s, api.Errorf(api.NotFound, "%q: is no endpoint, and has no %s address: %v", name, j.family(), err)
 		}
 		s.Why += ", so the host has looked it up"
 	case j.watch > 0 && len(known) == 0:

@@ -1,6 +1,7 @@
 package trace
 
 import (
+	"bytes"
 	"encoding/binary"
 	"net/netip"
 	"strings"
@@ -52,7 +53,9 @@ func (t *Tracer) IsOwn(packet []byte) bool {
 	if head[0]>>4 == 6 {
 		from, f = netip.AddrFrom16([16]byte(head[8:])), ipv6
 	}
-	if from == t.peersIn(endpoint.FamilyOf(from))[0].Addr() {
+	// Only the probe's TCP passes a child's link. A real client can have its address, but not its options.
+	hasOptions := bytes.HasPrefix(packet[min(int(f.headerBytes)+20, len(packet)):], []byte(probeOptions))
+	if hasOptions && from == t.peersIn(endpoint.FamilyOf(from))[0].Addr() {
 		return true
 	}
 	portAt := f.headerBytes

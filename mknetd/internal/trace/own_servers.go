@@ -55,7 +55,7 @@ func (t *Tracer) askOwnServers(ctx context.Context, j job, name string, s *hop) 
 			s.Why += ", but the reply is too long for UDP: trace one of its addresses"
 			return nil, nil
 		case reply.RCode == dns.RCodeSuccess, reply.RCode == dns.RCodeNameError:
-			return nil, api.Errorf(api.NotFound, "%q: is no endpoint (see `mknetd endpoints`), and has no %s address: %s",
+			return nil, api.Errorf(api.NotFound, "%q: is no endpoint, and has no %s address: %s",
 				name, j.family(), said)
 		default:
 			why = fmt.Sprintf("it asks %s, and %s", server, said)

@@ -48,7 +48,7 @@ func (j job) endsAtFirstHop() bool {
 // send sends the job's packet from its sender, or from the host. Close the socket.
 func (t *Tracer) send(j job) (*socket, error) {
 	if j.endsAtFirstHop() {
-		return nil, api.Errorf(api.InvalidArgument, "%s is in the namespace of %s, and trace sees only packets that reach the host; `mknetd flows` shows the policy's verdicts on them", j.To, j.From)
+		return nil, api.Errorf(api.InvalidArgument, "%s is in the namespace of %s, and trace sees only packets that reach the host; the flow records have the policy's verdicts on them", j.To, j.From)
 	}
 	s := &socket{flow: j.flow, fd: -1}
 	open := func() error {
@@ -78,9 +78,9 @@ func (t *Tracer) send(j job) (*socket, error) {
 	case err == nil:
 		return s, nil
 	case errors.Is(err, unix.EADDRNOTAVAIL) && j.sender == nil:
-		err = api.Errorf(api.InvalidArgument, "%s is neither an endpoint nor an address of this host, so mknetd cannot send from it; use --watch to wait for a packet from outside", j.From)
+		err = api.Errorf(api.InvalidArgument, "%s is neither an endpoint nor an address of this host, so mknetd cannot send from it; watch for a packet from outside instead", j.From)
 	default:
-		err = api.Errorf(api.FailedPrecondition, "cannot send a packet from %s to %s: %v; look at the sender's interfaces and routes, or use --watch to wait for a packet of a program", j.From, j.To, err)
+		err = api.Errorf(api.FailedPrecondition, "cannot send a packet from %s to %s: %v; look at the sender's interfaces and routes, or watch for a packet of a program", j.From, j.To, err)
 	}
 	s.close()
 	return nil, err

@@ -208,9 +208,9 @@ func (t *Tracer) check(req api.TraceRequest, from, to end) (job, error) {
 	case to.ep == nil && slices.ContainsFunc(t.Pools, func(p endpoint.Pool) bool {
 		return p.Prefix.Contains(to.addr) && to.addr != p.Gateway || p.Prefix6.Contains(to.addr) && to.addr != p.Gateway6()
 	}):
-		return j, api.Errorf(api.NotFound, "no endpoint has the address %s now (see `mknetd endpoints`)", to.addr)
+		return j, api.Errorf(api.NotFound, "no endpoint has the address %s now", to.addr)
 	case from.ep == nil && to.ep == nil:
-		return j, api.Errorf(api.InvalidArgument, "neither %s nor %s is an endpoint of this node (see `mknetd endpoints`)", req.From, req.To)
+		return j, api.Errorf(api.InvalidArgument, "neither %s nor %s is an endpoint of this node", req.From, req.To)
 	}
 	return j, nil
 }
@@ -222,7 +222,8 @@ func (t *Tracer) lastHops(ctx context.Context, sender, receiver *endpoint.Endpoi
 		switch {
 		case ep == nil:
 		case ep.State != endpoint.Ready:
-			return nil, api.Errorf(api.FailedPrecondition, "endpoint %s with %s: is %s, not READY (see `mknetd endpoints %s`)", ep.Generation, ep.Address, ep.State, ep.Generation.Short())
+			return nil, api.Errorf(api.FailedPrecondition, "endpoint %s with %s: is %s, not READY",
+				ep.Generation, ep.Address, ep.State)
 		case ep.Mode.HasShim() || ep.Mode.HasNIC():
 			s, err := t.View.LastHop(ctx, *ep)
 			if err != nil {
