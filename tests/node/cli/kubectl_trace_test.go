@@ -23,11 +23,12 @@ case $* in
 "get pod "*) echo shop/web ;;
 "get -n"*) echo running ;;
 "get pods"*) echo "$*" | sed 's/.*nodeName=\([a-z]*\).*/on-\1/' ;;
+*" on-a "*" -o json") echo '{"verdict": "passes", "reason": "no-answer"}' ;;
 *" on-a "*)
 	before=$(wc -l <"$sent")
 	[ "$before" -lt 3 ] || exit # a late call must write no file
 	echo packet >>"$sent"
-	echo "no answer came"
+	echo "any words"
 	[ "$before" != 1 ] ;;
 *) timeout 20 sh -c 'until [ "$(wc -l <"$0")" -ge 3 ]; do sleep 0.1; done' "$sent" && echo "b has seen it" ;;
 esac`
