@@ -90,7 +90,7 @@ func TestStartIsMeasured(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, kind := range []string{mknet, mknet6} {
+	for _, kind := range []string{mknet, mknet6, besideRoutes} {
 		for _, measure := range []string{"ready-cpu", "first-list-cpu", "later-list-cpu"} {
 			f, ok := figures.Find(kind + "." + measure)
 			if !ok || f.Value <= 0 {

@@ -34,6 +34,7 @@ type kind struct {
 	list     []map[string]any    // the CNI plugins; nil: only routes
 	dual     bool                // pods have both families, and talk by IPv6
 	bypasses bool                // mknetd has `podPath: direct`
+	before   func() error        // before mknetd starts
 	after    func(n *node) error // after the pods are added
 }
 
@@ -61,6 +62,7 @@ var podKinds = []kind{
 	{name: "direct", after: join}, // one veth from pod to pod: the lowest possible cost
 	{name: kernel},
 	{name: mknet, list: podList},
+	{name: besideRoutes, list: podList, before: addManyRoutes},
 	{name: "mknet-direct", list: podList, bypasses: true},
 	{name: listed, list: confinedPodList()},
 	{name: listedTwin, list: confinedPodList()},
@@ -172,6 +174,11 @@ func (n *node) begin(pods int, r nodeRequest) error {
 	if n.dual {
 		pool += `, prefix6: "` + subnet6 + `"`
 		if err := errors.Join(netlab.AddUplink6(internet), os.WriteFile("/proc/sys/net/ipv6/conf/all/forwarding", []byte("1"), 0o644)); err != nil {
+			return err
+		}
+	}
+	if n.before != nil {
+		if err := n.before(); err != nil {
 			return err
 		}
 	}

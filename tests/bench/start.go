@@ -6,15 +6,29 @@ import (
 	"time"
 
 	"mknet/tests/bench/report"
+	"mknet/tests/lab/netlab"
 )
 
 // laterRuns is the number of jobs in one mean. A single job takes about one tick of the kernel's CPU times.
 const laterRuns = 10
 
+// besideRoutes is the kind of node that has 100,000 routes of other programs.
+const besideRoutes = "mknet-routes"
+
+func addManyRoutes() error {
+	return errors.Join(
+		netlab.Many(50_000, "route add 11.%d.%d.0/24 via "+netlab.InternetAddr+" proto bgp"),
+		netlab.Many(10_000, "route add 12.%d.%d.0/24 dev "+netlab.UplinkName),
+		netlab.Many(15_000, "route add 13.%d.%d.0/24 via "+netlab.InternetAddr+" table 1000"),
+		netlab.Many(25_000, "route add 2a00:%x:%x::/48 via fe80::1 dev "+netlab.UplinkName+" proto bgp"))
+}
+
 // benchStart measures mknetd's CPU time for its start, and for its first jobs with an allow list.
 func benchStart(o options) (report.Figures, error) {
 	o.policy = false
-	kinds := slices.DeleteFunc([]string{mknet, mknet6}, func(kind string) bool { return !o.wants(kind) })
+	kinds := slices.DeleteFunc([]string{mknet, mknet6, besideRoutes}, func(kind string) bool {
+		return !o.wants(kind)
+	})
 	rounds, err := o.measure(kinds, o.sampleStart)
 	var figures report.Figures
 	figures.Compare(rounds, "start", mknet, kinds, []report.Column{

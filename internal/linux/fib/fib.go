@@ -1,7 +1,8 @@
-// Package fib asks the kernel which route it uses for an address.
+// Package fib asks the kernel which route it uses for an address, and lists routes.
 package fib
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -9,6 +10,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"mknet/internal/linux/nldump"
 )
 
 // Lookup returns the route that the kernel would use for addr, or nil (ip route get fibmatch).
@@ -24,6 +27,48 @@ func Lookup(h *netlink.Handle, addr netip.Addr) (*netlink.Route, error) {
 		return nil, nil
 	}
 	return &routes[0], nil
+}
+
+// Read returns the wanted routes with filter's table, protocol and type, as far as those are set. wanted may be nil.
+func Read(
+	h *netlink.Handle, family int, filter netlink.Route, wanted func(netlink.Route) bool,
+) ([]netlink.Route, error) {
+	routes, err := nldump.Retry(func() (kept []netlink.Route, err error) {
+		err = h.RouteListFilteredIter(family, &filter, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
+			matches := cmp.Or(filter.Protocol, r.Protocol) == r.Protocol && cmp.Or(filter.Type, r.Type) == r.Type
+			if matches && (wanted == nil || wanted(r)) {
+				kept = append(kept, r)
+			}
+			return true
+		})
+		return kept, err
+	})
+	if err != nil && !errors.Is(err, unix.ENOENT) { // the kernel makes a table for its first route
+		return nil, fmt.Errorf("list routes: %w", err)
+	}
+	return routes, nil
+}
+
+// List is Read in the calling thread's namespace. The kernel applies the filter, with its link, and sends no others.
+func List(family int, filter netlink.Route, wanted func(netlink.Route) bool) ([]netlink.Route, error) {
+	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
+	if err != nil {
+		return nil, fmt.Errorf("list routes: %w", err)
+	}
+	defer h.Close()
+	if err := errors.Join(h.SetStrictCheck(true), h.SetSocketTimeout(netlink.GetSocketTimeout())); err != nil {
+		return nil, fmt.Errorf("list routes: %w", err)
+	}
+	return Read(h, family, filter, wanted)
+}
+
+// Each is List for a caller that keeps less than whole routes. If the kernel interrupts the list, f sees routes again.
+func Each(family int, filter netlink.Route, f func(netlink.Route)) error {
+	_, err := List(family, filter, func(r netlink.Route) bool {
+		f(r)
+		return false
+	})
+	return err
 }
 
 // IsLocal reports whether the kernel accepts packets to addr.

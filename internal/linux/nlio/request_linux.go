@@ -49,9 +49,14 @@ func (c *Conn) Execute(req *nl.NetlinkRequest, replyType uint16) ([][]byte, erro
 
 // Each sends a NetfilterRequest, and calls f with the attributes of each reply as it arrives.
 func (c *Conn) Each(req *nl.NetlinkRequest, f func(Attrs)) error {
+	return c.EachReply(req, func(reply []byte) { f(Behind(reply, nl.SizeofNfgenmsg)) })
+}
+
+// EachReply sends a request, and calls f with each reply as it arrives.
+func (c *Conn) EachReply(req *nl.NetlinkRequest, f func(reply []byte)) error {
 	req.Sockets = c.sockets
 	return req.ExecuteIter(c.protocol, 0, func(reply []byte) bool {
-		f(Behind(reply, nl.SizeofNfgenmsg))
+		f(reply)
 		return true
 	})
 }

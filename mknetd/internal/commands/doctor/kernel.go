@@ -15,9 +15,11 @@ import (
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/xt"
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/linux/netns"
+	"mknet/internal/linux/nlio"
 	"mknet/internal/text/cure"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/firewall"
@@ -63,8 +65,9 @@ var features = []feature{
 		return err
 	}},
 	{"conntrack over netlink", module("nf_conntrack_netlink", "NF_CONNTRACK", "NF_CT_NETLINK"), func() error {
-		_, err := netlink.ConntrackTableList(netlink.ConntrackTable, unix.AF_INET)
-		return err
+		// The same module lists the expectations, and those are few.
+		req := nlio.NetfilterRequest(unix.NFNL_SUBSYS_CTNETLINK_EXP, nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP)
+		return nlio.Netfilter.Each(req, func(nlio.Attrs) {})
 	}},
 }
 

@@ -10,8 +10,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/fib"
 	"mknet/internal/linux/ipnet"
-	"mknet/internal/linux/nldump"
 	"mknet/internal/text/cure"
 	"mknet/internal/text/quote"
 	"mknet/mknetd/internal/kernel/links"
@@ -43,7 +43,7 @@ const namedRoutes = 8
 
 // coveredPools names the pools whose free addresses all have a route of another program.
 func (n *Input) coveredPools() (found []Finding) {
-	list, err := listRoutes(netlink.FAMILY_ALL, func(r netlink.Route) bool {
+	list, err := fib.List(netlink.FAMILY_ALL, netlink.Route{}, func(r netlink.Route) bool {
 		isConsulted := r.Table == unix.RT_TABLE_MAIN || r.Table == unix.RT_TABLE_LOCAL
 		inPool := slices.ContainsFunc(n.pools, func(p pool) bool { return p.hasPart(ipnet.Prefix(r.Dst)) })
 		return isConsulted && inPool && r.Protocol != links.Protocol
@@ -170,17 +170,4 @@ func describeRoute(r netlink.Route) (name, remove string) {
 		remove = fmt.Sprintf("ip address flush dev %s to %s", device, to)
 	}
 	return fmt.Sprintf("%s dev %s", to, device), remove
-}
-
-// listRoutes returns the wanted routes of all tables.
-func listRoutes(family int, wanted func(netlink.Route) bool) ([]netlink.Route, error) {
-	return nldump.Retry(func() (kept []netlink.Route, err error) {
-		err = netlink.RouteListFilteredIter(family, &netlink.Route{}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
-			if wanted(r) {
-				kept = append(kept, r)
-			}
-			return true
-		})
-		return kept, err
-	})
 }

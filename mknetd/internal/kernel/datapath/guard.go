@@ -10,8 +10,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/fib"
 	"mknet/internal/linux/netns"
-	"mknet/internal/linux/nldump"
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/nat64"
@@ -90,9 +90,7 @@ func (d *Datapath) DescribeHost(egress, egress6 netip.Addr) error {
 	if egress.IsValid() {
 		host.Egress = bpf.Address(egress)
 	}
-	routes, err := nldump.Retry(func() ([]netlink.Route, error) {
-		return d.links.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_BROADCAST}, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_TYPE)
-	})
+	routes, err := fib.List(netlink.FAMILY_V4, netlink.Route{Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_BROADCAST}, nil)
 	if err != nil {
 		return fmt.Errorf("list the host's broadcast addresses: %w", err)
 	}

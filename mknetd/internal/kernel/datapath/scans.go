@@ -58,6 +58,10 @@ func largeNetworks(networks []links.Network, tableSize int) (large []links.Netwo
 		longest = max(longest, n.SearchTime)
 	}
 	places = int(time.Duration(min(free, LargestNeighbourTable)/2) * usualSearchTime / longest)
+	// Of equally wide networks the lowest addresses stay, as links.Host.Watch expects.
+	slices.SortStableFunc(large, func(a, b links.Network) int {
+		return cmp.Or(b.Prefix.Bits()-a.Prefix.Bits(), b.Prefix.Compare(a.Prefix))
+	})
 	return large[max(len(large)-table.MostScanRules, 0):], max(places, fewestScanPlaces)
 }
 

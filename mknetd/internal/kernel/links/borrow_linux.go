@@ -9,6 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/fib"
 	"mknet/internal/linux/nldump"
 	"mknet/mknetd/internal/kernel/tc"
 	"mknet/spec/endpoint"
@@ -90,9 +91,7 @@ func (h *Host) unused(l netlink.Link) error {
 // unrouted returns an error if a route leads through the device. An uplink needs no address of
 // its own.
 func (h *Host) unrouted(index int) error {
-	routes, err := nldump.Retry(func() ([]netlink.Route, error) {
-		return h.route.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
-	})
+	routes, err := fib.List(netlink.FAMILY_ALL, netlink.Route{LinkIndex: index}, nil)
 	for _, r := range routes {
 		through := r.LinkIndex == index || slices.ContainsFunc(r.MultiPath, func(hop *netlink.NexthopInfo) bool { return hop.LinkIndex == index })
 		if through && r.Protocol != unix.RTPROT_KERNEL { // the kernel's own are for link-local addresses

@@ -3,6 +3,8 @@ package links
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -88,7 +90,7 @@ func TestWatchedHostReadsOnlyForeignLinks(t *testing.T) {
 		t.Helper()
 		netlab.Eventually(t, time.Minute, func() error {
 			all, _ := b.links()
-			if found, err := b.foreignLinks(); err != nil || len(found) != len(all)-1 {
+			if found, err := b.foreignLinks(slices.Collect(maps.Keys(all))...); err != nil || len(found) != len(all)-1 {
 				return fmt.Errorf("%d of %d links are foreign: %w", len(found), len(all), err)
 			}
 			return nil

@@ -28,8 +28,9 @@ type Host struct {
 	indexes   sync.Map                 // of ownLink, as far as they are known
 	lent      sync.Map                 // index of the borrowed device, by generation
 	guests    sync.Map                 // ID of a guest's namespace (ip netns list-id), by generation
+	pools     sync.Map                 // the prefixes of RoutePools and EnsurePoolRule, for Watch
 	jumps     atomic.Pointer[jumps]    // nil without a data path
-	foreign   atomic.Pointer[sync.Map] // indexes of all other links; nil without Watch
+	foreign   atomic.Pointer[sync.Map] // isNotable of all other links, by index; nil without Watch
 	nsIDs     namespaceIDs
 
 	drained   atomic.Pointer[time.Time]       // see Drained

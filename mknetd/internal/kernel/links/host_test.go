@@ -189,7 +189,7 @@ func TestWatch(t *testing.T) {
 	for _, tt := range [][]string{
 		{"ip", "link", "set", "up0", "mtu", "1390"},
 		{"ip", "addr", "add", "192.0.2.7/32", "dev", "up0"},
-		{"ip", "route", "add", "198.18.0.0/24", "via", netlab.InternetAddr},
+		{"ip", "route", "add", "198.18.0.0/24", "via", "198.51.100.2"},
 		{"ip", "route", "del", "default"},
 	} {
 		netlab.Run(t, tt[0], tt[1:]...)

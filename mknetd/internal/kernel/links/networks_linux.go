@@ -11,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/fib"
 	"mknet/internal/linux/ipnet"
 	"mknet/internal/linux/procsys"
 	"mknet/spec/endpoint"
@@ -32,6 +33,8 @@ type hop struct {
 	router netip.Addr
 }
 
+func (h hop) isNetwork() bool { return !h.router.IsValid() && !h.to.IsSingleIP() }
+
 // Networks returns the networks on links of other programs that have neighbours. It asks the routes
 // of all tables, because an address from DHCPv6 has no prefix. Call it after Watch reports a change.
 func (h *Host) Networks() (networks []Network, err error) {
@@ -39,30 +42,66 @@ func (h *Host) Networks() (networks []Network, err error) {
 	if err != nil {
 		return nil, err
 	}
-	links, err := h.foreignLinks()
+	var used []int
+	for _, way := range hops {
+		if way.isNetwork() {
+			used = append(used, way.link)
+		}
+	}
+	links, err := h.foreignLinks(used...)
 	if err != nil {
 		return nil, err
 	}
-	for _, direct := range hops {
-		l := links[direct.link]
-		if direct.router.IsValid() || direct.to.IsSingleIP() || l == nil || l.Attrs().RawFlags&(unix.IFF_NOARP|unix.IFF_LOOPBACK) != 0 {
-			continue
+	networks = slices.DeleteFunc(networksOf(hops), func(n Network) bool {
+		l := links[n.Link]
+		if l == nil {
+			return true
 		}
-		if _, ours := markOf(l); ours {
-			continue
-		}
-		n := Network{Prefix: direct.to, Link: direct.link, SearchTime: searchTime(l.Attrs().Name, endpoint.FamilyOf(direct.to.Addr()))}
-		for _, other := range hops {
-			if other.router.IsValid() && other.link == n.Link && other.to.Overlaps(n.Prefix) {
-				n.Routers = append(n.Routers, other.router)
-			}
+		_, ours := markOf(l)
+		return ours || l.Attrs().RawFlags&(unix.IFF_NOARP|unix.IFF_LOOPBACK) != 0
+	})
+	for i := range networks {
+		n := &networks[i]
+		f := endpoint.FamilyOf(n.Prefix.Addr())
+		if i > 0 && networks[i-1].Link == n.Link && endpoint.FamilyOf(networks[i-1].Prefix.Addr()) == f {
+			n.SearchTime = networks[i-1].SearchTime
+		} else {
+			n.SearchTime = searchTime(links[n.Link].Attrs().Name, f)
 		}
 		slices.SortFunc(n.Routers, netip.Addr.Compare)
 		n.Routers = slices.Compact(n.Routers)
-		networks = append(networks, n)
 	}
 	slices.SortFunc(networks, func(a, b Network) int { return cmp.Or(a.Prefix.Compare(b.Prefix), a.Link-b.Link) })
-	return slices.CompactFunc(networks, Network.Equal), nil
+	return networks, nil
+}
+
+// networksOf returns the networks with their routers, sorted by link. In the order of prefixes, a hop follows all that
+// contain it, so one pass finds each overlap.
+func networksOf(hops []hop) (networks []Network) {
+	slices.SortFunc(hops, func(a, b hop) int {
+		return cmp.Or(a.link-b.link, a.to.Compare(b.to), a.router.Compare(b.router))
+	})
+	var wider []hop        // those that contain the current hop
+	place := map[hop]int{} // in networks
+	for _, way := range slices.Compact(hops) {
+		wider = slices.DeleteFunc(wider, func(w hop) bool { return w.link != way.link || !w.to.Overlaps(way.to) })
+		if way.isNetwork() {
+			place[way] = len(networks)
+			networks = append(networks, Network{Prefix: way.to, Link: way.link})
+		}
+		for _, w := range wider {
+			direct, routed := w, way
+			if way.isNetwork() {
+				direct, routed = way, w
+			}
+			if direct.isNetwork() && routed.router.IsValid() {
+				n := &networks[place[direct]]
+				n.Routers = append(n.Routers, routed.router)
+			}
+		}
+		wider = append(wider, way)
+	}
+	return networks
 }
 
 // searchTime is 0 if the link is gone. A router advertisement can change the time.
@@ -82,18 +121,18 @@ func (n Network) Equal(o Network) bool {
 
 // hops returns the ways of forwarded packets, without those to endpoints.
 func (h *Host) hops() (all []hop, err error) {
-	routes, err := nsHandle{route: h.route}.routesOf(netlink.FAMILY_ALL, unix.RT_TABLE_UNSPEC, func(r netlink.Route) bool {
+	err = fib.Each(netlink.FAMILY_ALL, netlink.Route{Type: unix.RTN_UNICAST}, func(r netlink.Route) {
 		to := ipnet.Prefix(r.Dst) // not valid in ::ffff:0:0/96
 		local := to.Addr().IsMulticast() || to.Addr().Is6() && to.Addr().IsLinkLocalUnicast()
-		return r.Type == unix.RTN_UNICAST && r.Protocol != Protocol && r.Via == nil && to.IsValid() && !local
-	})
-	for _, r := range routes {
-		all = append(all, hop{ipnet.Prefix(r.Dst), r.LinkIndex, addrOf(r.Gw)})
+		if r.Protocol == Protocol || r.Via != nil || !to.IsValid() || local {
+			return
+		}
+		all = append(all, hop{to, r.LinkIndex, addrOf(r.Gw)})
 		for _, way := range r.MultiPath {
 			if way.Via == nil {
-				all = append(all, hop{ipnet.Prefix(r.Dst), way.LinkIndex, addrOf(way.Gw)})
+				all = append(all, hop{to, way.LinkIndex, addrOf(way.Gw)})
 			}
 		}
-	}
+	})
 	return all, err
 }

@@ -84,12 +84,27 @@ func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 	if unless(netlink.ErrDumpInterrupted, err) != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
-	// The kernel's own routes come from addresses.
-	routes, err := s.routesOf(family, unix.RT_TABLE_UNSPEC, func(r netlink.Route) bool { return r.Protocol != unix.RTPROT_KERNEL })
+	touches := func(p netip.Prefix) bool {
+		return slices.ContainsFunc(ranges, func(r Range) bool { return r.Prefix.Overlaps(p) })
+	}
+	routes, err := s.routesOf(family, unix.RT_TABLE_UNSPEC, func(r netlink.Route) bool {
+		return r.Protocol != unix.RTPROT_KERNEL && touches(ipnet.Prefix(r.Dst)) // the kernel's own come from addresses
+	})
 	if err != nil {
 		return nil, err
 	}
-	links, err := h.foreignLinks() // last, so that links of a running ADD or DEL are recognised as ours
+	var taken, skipped []netip.Prefix
+	var used []int
+	for _, a := range addrs {
+		taken = append(taken, ipnet.Prefix(a.IPNet), Single(addrOf(a.IP)))
+		if touches(ipnet.Prefix(a.IPNet)) {
+			used = append(used, a.LinkIndex)
+		}
+	}
+	for _, r := range routes {
+		used = append(used, r.LinkIndex)
+	}
+	links, err := h.foreignLinks(used...) // last, so that links of a running ADD or DEL are recognised as ours
 	if err != nil {
 		return nil, err
 	}
@@ -101,12 +116,10 @@ func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 		return !ours
 	}
 	var found []Overlap
-	var taken, skipped []netip.Prefix
 	for _, r := range ranges {
 		taken = append(taken, r.Prefix)
 	}
 	note := func(p, network netip.Prefix, what string, link netlink.Link) {
-		taken = append(taken, p)
 		for _, r := range ranges {
 			if r.Prefix.Overlaps(network) && r.skips(network) {
 				skipped = append(skipped, network.Masked())
@@ -121,7 +134,7 @@ func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 	}
 	for _, a := range addrs {
 		if foreign(a.LinkIndex) {
-			what := fmt.Sprintf("address %s of %s", a.IPNet, s.linkName(a.LinkIndex))
+			what := fmt.Sprintf("address %s of %s", a.IPNet, links[a.LinkIndex].Attrs().Name)
 			network := ipnet.Prefix(a.IPNet)
 			note(network, network, what, links[a.LinkIndex])
 			// The address may be in the range although its network is wider.
@@ -145,8 +158,16 @@ func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 	}
 	h.discarded.Store(&discarded)
 	h.skipped.Store(&skipped)
+	if len(found) > 0 {
+		routed, _ := h.Destinations() // without them, only the advice is worse
+		taken = append(taken, routed...)
+	}
+	advice := map[netip.Prefix]netip.Prefix{}
 	for i, o := range found {
-		found[i].Free = free(o.Prefix, taken)
+		if !advice[o.Prefix].IsValid() {
+			advice[o.Prefix] = free(o.Prefix, taken)
+		}
+		found[i].Free = advice[o.Prefix]
 	}
 	slices.SortFunc(found, func(a, b Overlap) int { return strings.Compare(a.String(), b.String()) })
 	return slices.Compact(found), nil
@@ -172,10 +193,15 @@ func free(like netip.Prefix, taken []netip.Prefix) netip.Prefix {
 	if like.Addr().Is6() {
 		first = 0xfd6d6b << 40
 	}
+	used := map[netip.Prefix]bool{}
+	for _, t := range taken {
+		if t.Bits() >= bits {
+			used[netip.PrefixFrom(t.Addr(), bits).Masked()] = true
+		}
+	}
 	for at := first; ; at += 1 << (64 - min(bits, 64)) {
 		addr, _ := netip.AddrFromSlice(append(binary.BigEndian.AppendUint64(nil, at), make([]byte, 8)...)[:like.Addr().BitLen()/8])
-		p := netip.PrefixFrom(addr, bits)
-		if !slices.ContainsFunc(taken, func(t netip.Prefix) bool { return t.IsValid() && t.Bits() >= bits && t.Overlaps(p) }) {
+		if p := netip.PrefixFrom(addr, bits); !used[p] {
 			return p
 		}
 	}

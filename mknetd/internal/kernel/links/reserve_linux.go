@@ -8,6 +8,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/fib"
 	"mknet/internal/linux/ipnet"
 )
 
@@ -30,7 +31,7 @@ func isReservation(r netlink.Route) bool {
 // (InferReservedNetworks in its libnetwork). Pass only the first address of a range, which no
 // machine has, because the LAN or a VPN may use the rest.
 func (h *Host) Reserve(addresses []netip.Addr) error {
-	have, err := nsHandle{route: h.route}.routesOf(unix.AF_INET, unix.RT_TABLE_MAIN, isReservation)
+	have, err := fib.List(unix.AF_INET, netlink.Route{Table: unix.RT_TABLE_MAIN, Protocol: Protocol}, isReservation)
 	for _, r := range have {
 		if a := ipnet.Prefix(r.Dst).Addr(); !slices.Contains(addresses, a) {
 			err = errors.Join(err, unless(unix.ESRCH, h.route.RouteDel(reservation(a))))

@@ -9,6 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/fib"
 	"mknet/internal/linux/ipnet"
 	"mknet/internal/linux/nlio"
 	"mknet/internal/linux/procsys"
@@ -65,7 +66,7 @@ func (h *Host) ForwardAgain(f endpoint.Family, ep endpoint.Endpoint) error {
 // Unrouted returns the endpoints to which the host has no IPv4 route. The kernel deletes routes
 // with their source address, also if a DHCP client adds that again at once.
 func (h *Host) Unrouted(all []endpoint.Endpoint) ([]endpoint.Endpoint, error) {
-	routes, err := nsHandle{route: h.route}.routesOf(unix.AF_INET, unix.RT_TABLE_MAIN, func(r netlink.Route) bool { return r.Protocol == Protocol })
+	routes, err := fib.List(unix.AF_INET, netlink.Route{Table: unix.RT_TABLE_MAIN, Protocol: Protocol}, nil)
 	if err != nil {
 		return nil, err
 	}

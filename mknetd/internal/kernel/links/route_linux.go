@@ -142,19 +142,7 @@ func (s nsHandle) table(table int) ([]netlink.Route, error) {
 
 // routesOf keeps only the wanted routes of a table. The host has four for each child.
 func (s nsHandle) routesOf(family, table int, wanted func(netlink.Route) bool) ([]netlink.Route, error) {
-	routes, err := nldump.Retry(func() (kept []netlink.Route, err error) {
-		err = s.route.RouteListFilteredIter(family, &netlink.Route{Table: table}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
-			if wanted(r) {
-				kept = append(kept, r)
-			}
-			return true
-		})
-		return kept, err
-	})
-	if err != nil {
-		return nil, fmt.Errorf("list routes: %w", err)
-	}
-	return routes, nil
+	return fib.Read(s.route.Handle, family, netlink.Route{Table: table}, wanted)
 }
 
 func sameRoute(have, want netlink.Route) bool {
@@ -311,6 +299,9 @@ func removeRule(_ context.Context, o *Object, s nsHandle) error {
 // addresses, so a VPN keeps the other addresses. remote are the pod ranges of other nodes.
 // Their rules find routes to the range or to a part of it.
 func (h *Host) RoutePools(pools []Range, remote []netip.Prefix) error {
+	for _, r := range pools {
+		h.pools.Store(r.Prefix, true)
+	}
 	s := nsHandle{route: h.route}
 	have, err := s.rules()
 	if err != nil {
@@ -364,10 +355,12 @@ func poolRule(to netip.Prefix, suppress int) *netlink.Rule {
 
 // EnsurePoolRule makes the rule of RoutePools for one more pool.
 func (h *Host) EnsurePoolRule(pool netip.Prefix) error {
+	h.pools.Store(pool, true)
 	return unless(unix.EEXIST, h.route.RuleAdd(poolRule(pool, singleAddresses(pool))))
 }
 
 // RemovePoolRule removes the rule of one pool.
 func (h *Host) RemovePoolRule(pool netip.Prefix) error {
+	h.pools.Delete(pool)
 	return unless(unix.ENOENT, h.route.RuleDel(poolRule(pool, singleAddresses(pool))))
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"mknet/internal/linux/fib"
 	"mknet/spec/endpoint"
 )
 
@@ -17,9 +18,9 @@ func Trail(gen endpoint.Generation) (link string, workload netip.Addr) {
 			continue
 		}
 		link = l.Attrs().Name
-		routes, _ := netlink.RouteList(l, netlink.FAMILY_V4)
+		routes, _ := fib.List(netlink.FAMILY_V4, netlink.Route{LinkIndex: l.Attrs().Index, Protocol: Protocol}, nil)
 		for _, r := range routes {
-			if r.Protocol != Protocol || r.Dst == nil {
+			if r.Dst == nil {
 				continue
 			}
 			first, _ := netip.AddrFromSlice(r.Dst.IP.To4())

@@ -3,6 +3,7 @@ package links
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/fib"
 	"mknet/internal/linux/ipnet"
 	"mknet/internal/linux/nldump"
 	"mknet/spec/endpoint"
@@ -85,16 +87,33 @@ func (h *Host) UplinkIn(f endpoint.Family, name string) (Uplink, error) {
 // gateway, the widest route first. Then come network cards and tunnels without such a
 // route. If the host has none of these, the default routes of other tables count.
 func (h *Host) outward(family, table int) (ways []netlink.Link, src netip.Addr, err error) {
-	links, err := h.foreignLinks()
+	type exit struct {
+		rank
+		place int // in the kernel's list
+		src   netip.Addr
+	}
+	best := map[int]exit{} // by link
+	seen := 0
+	err = fib.Each(family, netlink.Route{Table: table, Type: unix.RTN_UNICAST}, func(r netlink.Route) {
+		at := rank{ipnet.Prefix(r.Dst), uint32(r.Priority)}
+		byGateway := table == unix.RT_TABLE_MAIN && (r.Gw != nil || len(r.MultiPath) > 0)
+		if r.Protocol == Protocol || r.Protocol == ClusterProtocol || at.to.Bits() > 0 && !byGateway {
+			return
+		}
+		for _, hop := range append(r.MultiPath, &netlink.NexthopInfo{LinkIndex: r.LinkIndex}) {
+			if known, found := best[hop.LinkIndex]; !found || at.compare(known.rank) < 0 {
+				seen++
+				best[hop.LinkIndex] = exit{at, seen, addrOf(r.Src)}
+			}
+		}
+	})
 	if err != nil {
 		return nil, src, err
 	}
-	bits := func(r netlink.Route) int { return ipnet.Prefix(r.Dst).Bits() }
-	routes, err := nsHandle{route: h.route}.routesOf(family, table, func(r netlink.Route) bool {
-		byGateway := table == unix.RT_TABLE_MAIN && (r.Gw != nil || len(r.MultiPath) > 0)
-		isOurs := r.Protocol == Protocol || r.Protocol == ClusterProtocol
-		return r.Type == unix.RTN_UNICAST && !isOurs && (bits(r) <= 0 || byGateway)
+	routed := slices.SortedFunc(maps.Keys(best), func(a, b int) int {
+		return cmp.Or(best[a].compare(best[b].rank), best[a].place-best[b].place)
 	})
+	links, err := h.foreignLinks(routed...)
 	if err != nil {
 		return nil, src, err
 	}
@@ -107,18 +126,11 @@ func (h *Host) outward(family, table int) (ways []netlink.Link, src netip.Addr, 
 			ways = append(ways, l)
 		}
 	}
-	slices.SortStableFunc(routes, func(a, b netlink.Route) int {
-		return cmp.Or(bits(a)-bits(b), a.Priority-b.Priority)
-	})
-	for _, r := range routes {
-		none := len(ways) == 0
-		add(r.LinkIndex)
-		for _, hop := range r.MultiPath {
-			add(hop.LinkIndex)
-		}
-		if none && len(ways) > 0 {
-			src = addrOf(r.Src)
-		}
+	for _, index := range routed {
+		add(index)
+	}
+	if len(ways) > 0 {
+		src = best[ways[0].Attrs().Index].src
 	}
 	var indexes []int
 	for index, l := range links {

@@ -2,7 +2,6 @@ package tunnel
 
 import (
 	"errors"
-	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -10,8 +9,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/fib"
 	"mknet/internal/linux/ipnet"
-	"mknet/internal/linux/nldump"
 	"mknet/mknetd/internal/kernel/links"
 )
 
@@ -79,13 +78,7 @@ func planReserved(own, others []netip.Prefix) map[netip.Prefix]netlink.Route {
 }
 
 func readReserved() ([]netlink.Route, error) {
-	routes, err := nldump.Retry(func() ([]netlink.Route, error) {
-		const inAllTables = netlink.RT_FILTER_PROTOCOL | netlink.RT_FILTER_TABLE
-		return netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Protocol: unix.RTPROT_KERNEL}, inAllTables)
+	return fib.List(netlink.FAMILY_ALL, netlink.Route{Protocol: unix.RTPROT_KERNEL}, func(r netlink.Route) bool {
+		return r.Priority == reservedMetric && r.Type != unix.RTN_UNICAST
 	})
-	if err != nil {
-		return nil, fmt.Errorf("list routes: %w", err)
-	}
-	foreign := func(r netlink.Route) bool { return r.Priority != reservedMetric || r.Type == unix.RTN_UNICAST }
-	return slices.DeleteFunc(routes, foreign), nil
 }

@@ -8,19 +8,17 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/linux/fib"
 	"mknet/internal/linux/ipnet"
-	"mknet/internal/linux/nldump"
 	"mknet/mknetd/internal/kernel/links"
 )
 
 // compareRoutes returns our superfluous routes, and the missing or wrong ones.
 func compareRoutes(want map[netip.Prefix]netlink.Route) (stale, missing []netlink.Route, err error) {
-	have, err := nldump.Retry(func() ([]netlink.Route, error) {
-		ours := &netlink.Route{Protocol: links.ClusterProtocol}
-		return netlink.RouteListFiltered(netlink.FAMILY_ALL, ours, netlink.RT_FILTER_PROTOCOL)
-	})
+	ours := netlink.Route{Table: unix.RT_TABLE_MAIN, Protocol: links.ClusterProtocol}
+	have, err := fib.List(netlink.FAMILY_ALL, ours, nil)
 	if err != nil {
-		return nil, nil, fmt.Errorf("list routes to nodes: %w", err)
+		return nil, nil, fmt.Errorf("routes to nodes: %w", err)
 	}
 	right := map[netip.Prefix]bool{}
 	for _, r := range have {
