@@ -2,7 +2,7 @@ package api
 
 import "mknet/spec/endpoint"
 
-// Actions of a ListRequest and a NetworkListRequest. The last three are also the modes of a ListReply.
+// Actions of a ListRequest and a NetworkListRequest. The last three are also the modes of a List.
 const (
 	ListAllow   = "allow"
 	ListRevoke  = "revoke"
@@ -20,7 +20,7 @@ type NetworkListRequest struct {
 	Entries []string `json:"entries,omitempty"` // for ListAllow, ListRevoke and ListSet; see docs/lists.md
 }
 
-// ListRequest changes the list of an endpoint: POST /v1/endpoints/{generation}/list -> 200 ListReply.
+// ListRequest changes the list of an endpoint: POST /v1/endpoints/{generation}/list -> 200 List.
 type ListRequest struct {
 	Action    string          `json:"action"`
 	Entries   []string        `json:"entries,omitempty"`   // as in NetworkListRequest; a denial begins with '!'
@@ -28,10 +28,10 @@ type ListRequest struct {
 	Policy    endpoint.Policy `json:"policy,omitempty"`    // only for ListSet: rules beside the entries
 }
 
-// ListReply is the answer of the route /v1/endpoints/{generation}/list. That to a POST leaves out the entries.
-type ListReply = NetworkList
+// List is the answer to GET /v1/endpoints/{generation}/list. The answer to a change leaves out the entries.
+type List = NetworkList
 
-// ListEntry is an entry of a ListReply.
+// ListEntry is an entry of a List.
 type ListEntry struct {
 	Entry string `json:"entry"` // a denial begins with '!'
 	// Note names its writer: "start", "network NAME", "operator" or "learning". In Withheld it gives the reason.

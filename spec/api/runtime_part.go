@@ -10,7 +10,7 @@ import (
 // ListNone is the Mode of a RuntimePart without an allow list. Its Entries may have only denials.
 const ListNone = "none"
 
-// RuntimePart is all that a runtime states about a tenant: PUT /v1/endpoints/{generation}/list -> 200 ListReply. An ADD
+// RuntimePart is all that a runtime states about a tenant: PUT /v1/endpoints/{generation}/list -> 200 List. An ADD
 // takes the same object as its List. An operator's edits stay on top of it, and it ends with the endpoint.
 //
 // Each statement replaces the last one, so the zero value allows no site, publishes no port, and has no limit.

@@ -17,9 +17,9 @@ func isRuntimesChild(ep endpoint.Endpoint) bool { return ep.Mode.IsChild() && !l
 // changeListAndPorts is changeList for an allow or a revoke with ports of a child.
 func changeListAndPorts(
 	ctx context.Context, p *Parts, c *call, ep endpoint.Endpoint, req api.ListRequest,
-) (api.ListReply, error) {
+) (api.List, error) {
 	l, _ := lists.Of(ep) // the ports do not depend on it
-	reply := api.ListReply{Mode: l.ActiveMode(), Result: policydir.Unchanged}
+	reply := api.List{Mode: l.ActiveMode(), Result: policydir.Unchanged}
 	var changeEntries func() error
 	if len(req.Entries) > 0 || req.Policy != "" {
 		changeEntries = func() (err error) {

@@ -53,25 +53,25 @@ func changeList(ctx context.Context, p *Parts, c *call, req api.ListRequest) (an
 	return changeOwnList(ctx, p, c, req)
 }
 
-func changeOwnList(ctx context.Context, p *Parts, c *call, req api.ListRequest) (api.ListReply, error) {
+func changeOwnList(ctx context.Context, p *Parts, c *call, req api.ListRequest) (api.List, error) {
 	change, err := lists.ReadChange(req, time.Now())
 	if err != nil {
-		return api.ListReply{}, nodepolicy.Refusal(err)
+		return api.List{}, nodepolicy.Refusal(err)
 	}
 	change.Resets = req.Action == api.ListRemove
 	var learned suggest.Lacking
 	if req.Action == api.ListEnforce { // may take seconds, so without the endpoint's lock
 		learned, err = learnedBy(ctx, p, c.id)
 		if err != nil {
-			return api.ListReply{}, err
+			return api.List{}, err
 		}
 		change.Entries = learned.Entries
 	}
 	result, next, err := editList(ctx, p, c, change)
 	if err != nil {
-		return api.ListReply{}, err
+		return api.List{}, err
 	}
-	reply := api.ListReply{Mode: next.ActiveMode(), Result: result.Results[0].Action, Warnings: result.Warnings}
+	reply := api.List{Mode: next.ActiveMode(), Result: result.Results[0].Action, Warnings: result.Warnings}
 	reply.Reasons = result.Reasons
 	learned.AddTo(&reply)
 	return reply, nil

@@ -48,7 +48,7 @@ func setRuntimePart(ctx context.Context, p *Parts, c *call) (any, error) {
 }
 
 // statedList returns the list of a locked endpoint with the runtime's new part.
-func statedList(node Lists, ep endpoint.Endpoint, part api.RuntimePart, whole *api.ListReply) (lists.List, error) {
+func statedList(node Lists, ep endpoint.Endpoint, part api.RuntimePart, whole *api.List) (lists.List, error) {
 	if !nodepolicy.HasRuntimePart(ep) {
 		return lists.List{}, api.Errorf(api.Unsupported,
 			"endpoint %s: a job or a container of Docker or podman has no runtime's part: edit its list by POST", ep.Attachment)
@@ -73,7 +73,7 @@ func statedList(node Lists, ep endpoint.Endpoint, part api.RuntimePart, whole *a
 }
 
 // describeList returns the reply to a GET, without its warnings.
-func describeList(ep endpoint.Endpoint, l lists.List) api.ListReply {
+func describeList(ep endpoint.Endpoint, l lists.List) api.List {
 	reply := l.Describe()
 	if nodepolicy.HasRuntimePart(ep) {
 		reply.Runtime = l.Stated(ep)

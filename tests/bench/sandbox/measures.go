@@ -148,8 +148,7 @@ func (n *node) fill(count int, s report.Sample) error {
 }
 
 func (n *node) setOne(int) error {
-	req := api.ListRequest{Action: api.ListSet, Policy: uniquePolicy()}
-	_, err := n.client.ChangeEndpointList(context.Background(), n.filled[rand.N(len(n.filled))], req)
+	_, err := n.client.SetEndpointPolicy(context.Background(), n.filled[rand.N(len(n.filled))], uniquePolicy())
 	return err
 }
 

@@ -29,11 +29,11 @@ func bootTenant(t *testing.T, n *node.Node, part api.RuntimePart) tenant {
 	return tenant{w, n}
 }
 
-func (w tenant) put(t *testing.T, part api.RuntimePart) (api.ListReply, error) {
+func (w tenant) put(t *testing.T, part api.RuntimePart) (api.List, error) {
 	return w.n.Client(t).SetRuntimePart(t.Context(), w.Endpoint.Generation, part)
 }
 
-func (w tenant) mustPut(t *testing.T, part api.RuntimePart) api.ListReply {
+func (w tenant) mustPut(t *testing.T, part api.RuntimePart) api.List {
 	t.Helper()
 	list, err := w.put(t, part)
 	netlab.Must(t, err)

@@ -44,9 +44,9 @@ func TestFailedSetKeepsTheEarlierPolicy(t *testing.T) {
 	}
 	changesFail := func(why string) {
 		t.Helper()
-		set := l.CallPolicy(t, "PUT", gen, onlyName("new.test"))
+		_, set := l.Client(t).SetEndpointPolicy(t.Context(), gen, onlyName("new.test"))
 		unchanged()
-		remove := l.CallPolicy(t, "DELETE", gen, "")
+		_, remove := l.Client(t).RemoveEndpointPolicy(t.Context(), gen)
 		unchanged()
 		for _, err := range []error{set, remove} {
 			if api.CodeOf(err) != api.Unavailable || !strings.Contains(err.Error(), why) {

@@ -130,7 +130,7 @@ type printedForm struct {
 	isList    bool
 }
 
-func (b *box) printedForms(list api.ListReply) map[string]printedForm {
+func (b *box) printedForms(list api.List) map[string]printedForm {
 	show := func(form string) string {
 		return netlab.Output(b.t, b.lab.Daemon, "policy", "show", "--config", b.lab.Config, b.Name, "-o", form)
 	}
@@ -169,7 +169,7 @@ func (b *box) wantEqualCopies() {
 			if got := other.rights(); got != want {
 				t.Errorf("%s through %s:\n%s\ngot  %s\nwant %s", name, way, form.text, got, want)
 			}
-			err := l.CallPolicy(t, "DELETE", other.ep.Generation, "")
+			_, err := l.Client(t).RemoveEndpointPolicy(t.Context(), other.ep.Generation)
 			netlab.Must(t, err)
 		}
 		file := netlab.WriteFile(t, form.text)

@@ -40,7 +40,7 @@ func TestOwnPolicyInEveryMode(t *testing.T) {
 		}
 	}
 	set := func(t *testing.T, w *node.Workload, port int) {
-		err := n.CallPolicy(t, "PUT", w.Endpoint.Generation, endpoint.Policy(node.RejectAllBut(port)))
+		_, err := n.Client(t).SetEndpointPolicy(t.Context(), w.Endpoint.Generation, endpoint.Policy(node.RejectAllBut(port)))
 		netlab.Must(t, err)
 	}
 	each("from the ADD, then replaced", func(t *testing.T, w *node.Workload) {
@@ -83,7 +83,7 @@ func TestOwnPolicyInEveryMode(t *testing.T) {
 		set(t, w, 82)
 		rejected(t, w, 82)
 		netlab.Must(t, w.CNI(t, n, "CHECK"))
-		err := n.CallPolicy(t, "DELETE", w.Endpoint.Generation, "")
+		_, err := n.Client(t).RemoveEndpointPolicy(t.Context(), w.Endpoint.Generation)
 		netlab.Must(t, err)
 		admitted(t, w, 80)
 		if needs := n.Endpoint(t, w.Endpoint.Generation).Needs; !slices.Equal(needs, pod.Endpoint.Needs) {
@@ -114,8 +114,9 @@ func TestOwnPolicyCommands(t *testing.T) {
 	netlab.Run(t, n.Daemon, "policy", "apply", "-f", netlab.WriteFile(t, node.OnlyPort80), "--config", n.Config)
 	netlab.Contains(t, set("w-1", "egressDefault: deny\ningress:\n"+strings.Repeat("- {protocol: udp}\n", 1024)),
 		"has 1025 rules")
+	c := n.Client(t)
 	for _, bad := range []endpoint.Policy{"", "[]", `{"egress":null}`, `{"egress":[],"egress":[]}`} {
-		if err := n.CallPolicy(t, "PUT", w.Endpoint.Generation, bad); api.CodeOf(err) != api.InvalidArgument {
+		if _, err := c.SetEndpointPolicy(t.Context(), w.Endpoint.Generation, bad); api.CodeOf(err) != api.InvalidArgument {
 			t.Errorf("policy %q: %v", bad, err)
 		}
 	}
@@ -127,7 +128,7 @@ func TestOwnPolicyCommands(t *testing.T) {
 		_, err := other.TryDial(t, "tcp", w.Addr()+port)
 		netlab.Must(t, err)
 	}
-	if err := n.CallPolicy(t, "PUT", w.Endpoint.Generation, "{}"); api.CodeOf(err) != api.FailedPrecondition {
+	if _, err := c.SetEndpointPolicy(t.Context(), w.Endpoint.Generation, "{}"); api.CodeOf(err) != api.FailedPrecondition {
 		t.Errorf("a policy that would open egress: got %v, want a refusal", err)
 	}
 	netlab.Contains(t, n.Command("policy", "remove", "w-1"), "w-1 deleted")

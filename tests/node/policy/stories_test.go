@@ -182,7 +182,7 @@ func (s *story) set(keys string) (err error) {
 	case 0:
 		return s.policy(text, "set", "box", "-f", "-")
 	case 1:
-		err = s.n.CallPolicy(s.t, "PUT", s.pod.Endpoint.Generation, endpoint.Policy(text))
+		_, err = c.SetEndpointPolicy(s.t.Context(), s.pod.Endpoint.Generation, endpoint.Policy(text))
 	default:
 		req := api.ListRequest{Action: api.ListSet, Policy: endpoint.Policy(text)}
 		_, err = c.ChangeEndpointList(s.t.Context(), s.pod.Endpoint.Generation, req)
@@ -313,7 +313,7 @@ func (s *story) nearMiss() {
 	case 3:
 		s.expect(false, s.tryAdd(node.Keys{"runtimeConfig": node.Keys{"policy": text}}))
 	default:
-		err := s.n.CallPolicy(s.t, "POST", s.pod.Endpoint.Generation, endpoint.Policy(text))
+		_, err := s.n.Client(s.t).WidenEndpointPolicy(s.t.Context(), s.pod.Endpoint.Generation, endpoint.Policy(text))
 		s.t.Logf("API: widen %s: %v", text, err)
 		s.expect(false, err)
 	}

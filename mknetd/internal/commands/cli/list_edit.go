@@ -240,7 +240,7 @@ func (l *listCommand) changeLink(ctx context.Context, c *client.Client, ep endpo
 }
 
 // noteLearned prints the rest of a reply. who names the list in a command.
-func (l *listCommand) noteLearned(list specapi.ListReply, who string) {
+func (l *listCommand) noteLearned(list specapi.List, who string) {
 	if len(list.Needed) > 0 {
 		fmt.Fprintf(l.Stderr, "mknetd: added to the list:\n  %s\n", strings.Join(list.Needed, "\n  "))
 	}

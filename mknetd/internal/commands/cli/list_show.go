@@ -119,7 +119,7 @@ func (p *Program) printPolicy(own endpoint.Policy) error {
 }
 
 // printList prints a file for -f.
-func (p *Program) printList(list specapi.ListReply, comments []string) error {
+func (p *Program) printList(list specapi.List, comments []string) error {
 	if list.Policy != "" {
 		if err := p.printPolicy(lists.RulesOf(list)); err != nil {
 			return err
@@ -136,7 +136,7 @@ func (p *Program) printLines(prefix string, lines []string) {
 	}
 }
 
-func listLines(list specapi.ListReply) []string {
+func listLines(list specapi.List) []string {
 	lines := []string{allowlist.ModeLine + list.Mode}
 	width := 0
 	for _, e := range list.Entries {
@@ -148,7 +148,7 @@ func listLines(list specapi.ListReply) []string {
 	return append(lines, lackingLines(list)...)
 }
 
-func lackingLines(list specapi.ListReply) (lines []string) {
+func lackingLines(list specapi.List) (lines []string) {
 	for _, entry := range list.Needed {
 		if list.Mode == specapi.ListLearn {
 			lines = append(lines, entry+" # learned")

@@ -85,7 +85,7 @@ func (l *listCommand) changeNetwork(cmd *cobra.Command, c *client.Client, in lis
 
 // writeListFile writes with the caller's rights, and only in the working directory. Another user may have chosen
 // the path.
-func (l *listCommand) writeListFile(list specapi.ListReply, network string) error {
+func (l *listCommand) writeListFile(list specapi.List, network string) error {
 	var entries []string
 	for _, e := range list.Entries {
 		entries = append(entries, e.Entry)

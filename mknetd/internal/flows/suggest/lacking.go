@@ -21,7 +21,7 @@ type Lacking struct {
 }
 
 // AddTo writes the result into a reply.
-func (l Lacking) AddTo(reply *api.ListReply) {
+func (l Lacking) AddTo(reply *api.List) {
 	reply.Needed = l.Entries.Words()
 	reply.Withheld = l.Withheld
 	reply.Uses = l.Uses

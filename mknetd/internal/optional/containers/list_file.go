@@ -41,7 +41,7 @@ func takeListFile(n *wanted.Network) error {
 
 // noteFileConflict warns if a network's file has other entries than each of these states of the network. Then a user
 // may have edited the file, so no command may rewrite it.
-func noteFileConflict(reply *api.ListReply, states ...wanted.NamedNetwork) {
+func noteFileConflict(reply *api.List, states ...wanted.NamedNetwork) {
 	var drift *networkfile.Drift
 	for _, n := range states {
 		drift = networkfile.Check(n)

@@ -15,10 +15,10 @@ import (
 )
 
 // NetworkList returns the list of a network, and what its containers have needed beyond it.
-func (s *Server) NetworkList(ctx context.Context, name string) (api.ListReply, error) {
+func (s *Server) NetworkList(ctx context.Context, name string) (api.List, error) {
 	n, err := s.findNetwork(ctx, name)
 	if err != nil {
-		return api.ListReply{}, err
+		return api.List{}, err
 	}
 	n, inherited := s.store.WithList(n)
 	l, warnings := n.List()
@@ -40,7 +40,7 @@ func (s *Server) NetworkList(ctx context.Context, name string) (api.ListReply, e
 // ChangeNetworkList changes the list of a network, also for its running containers.
 func (s *Server) ChangeNetworkList(
 	ctx context.Context, req api.NetworkListRequest, by endpoint.Process,
-) (reply api.ListReply, _ error) {
+) (reply api.List, _ error) {
 	n, err := s.findNetwork(ctx, req.Network)
 	if err != nil {
 		return reply, err

@@ -36,7 +36,7 @@ type List struct {
 // Part has the entries of one writer.
 type Part struct {
 	Name      string        `json:"name,omitempty"` // of a network
-	Mode      string        `json:"mode,omitempty"` // as in api.ListReply; the last part with one decides
+	Mode      string        `json:"mode,omitempty"` // as in api.List; the last part with one decides
 	Entries   allowlist.Set `json:"entries,omitzero"`
 	Policy    *Document     `json:"policy,omitempty"`   // rules beside the entries
 	Published []string      `json:"published,omitzero"` // all values of a job's -p; nil: those of the earlier parts

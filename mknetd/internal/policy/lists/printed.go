@@ -15,7 +15,7 @@ import (
 )
 
 var (
-	// describedKey matches a key of an api.ListReply that no policy has. "mode:80" is an entry.
+	// describedKey matches a key of an api.List that no policy has. "mode:80" is an entry.
 	describedKey = lazyre.New(`(?m)"(mode|entries|policy)"\s*:|^(mode|entries|policy):(\s|$)`)
 	modeLine     = lazyre.New(`(?m)^` + allowlist.ModeLine + `(\w*)`)
 )
@@ -46,7 +46,7 @@ func readDescribed(file []byte) (part Part, _ error) {
 	return part, errors.Join(err, errEntries, List{Part: part}.check())
 }
 
-func decodeDescribed(file []byte) (d api.ListReply, _ error) {
+func decodeDescribed(file []byte) (d api.List, _ error) {
 	document, errRead := textfile.ReadOne(file)
 	text, errJSON := json.Marshal(document.Value)
 	if err := cmp.Or(errRead, errJSON, api.Decode(text, &d)); err != nil {
@@ -60,7 +60,7 @@ func decodeDescribed(file []byte) (d api.ListReply, _ error) {
 
 // describedEntries returns the entries, with those that the list has learned. A description has each entry twice,
 // so an edit of only one copy is an error.
-func describedEntries(d api.ListReply) (allowlist.Set, error) {
+func describedEntries(d api.List) (allowlist.Set, error) {
 	var words []string
 	for _, e := range d.Entries {
 		words = append(words, e.Entry)

@@ -95,10 +95,10 @@ func Unpack(req api.CreateRequest) (api.CreateRequest, error) {
 }
 
 // ReadRuntimePart reads the part itself, or the reply to a GET, which it then returns too.
-func ReadRuntimePart(text []byte) (part api.RuntimePart, whole *api.ListReply, _ error) {
+func ReadRuntimePart(text []byte) (part api.RuntimePart, whole *api.List, _ error) {
 	var keys map[string]json.RawMessage
 	if json.Unmarshal(text, &keys) == nil && keys["runtime"] != nil {
-		whole = new(api.ListReply)
+		whole = new(api.List)
 		if err := decodeStrictly(text, whole); err != nil {
 			return part, nil, err
 		}
@@ -113,7 +113,7 @@ func ReadRuntimePart(text []byte) (part api.RuntimePart, whole *api.ListReply, _
 }
 
 // Matches reports whether the reply to a GET has the sum of both writers as the list has it.
-func (l List) Matches(reply api.ListReply) bool {
+func (l List) Matches(reply api.List) bool {
 	want := l.Describe()
 	return reply.Mode == want.Mode && reply.Deny == want.Deny && slices.Equal(reply.Allow, want.Allow) &&
 		slices.Equal(reply.Entries, want.Entries) && slices.Equal(reply.Published, want.Published) &&

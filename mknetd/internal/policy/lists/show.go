@@ -13,7 +13,7 @@ import (
 )
 
 // Describe returns the entries with their writers. It spells the rules of a policy as entries, if it can.
-func (l List) Describe() api.ListReply {
+func (l List) Describe() api.List {
 	writers := map[string][]string{}
 	var rest Document
 	for _, p := range l.parts() {
@@ -29,7 +29,7 @@ func (l List) Describe() api.ListReply {
 		}
 	}
 	sum := l.sum()
-	reply := api.ListReply{Mode: sum.mode(), Published: sum.Published, Changed: !l.Operator.IsZero()}
+	reply := api.List{Mode: sum.mode(), Published: sum.Published, Changed: !l.Operator.IsZero()}
 	var denied []string
 	for _, word := range slices.Sorted(maps.Keys(writers)) {
 		reply.Entries = append(reply.Entries, api.ListEntry{Entry: word, Note: strings.Join(writers[word], ", ")})
@@ -55,7 +55,7 @@ func (l List) Describe() api.ListReply {
 
 // RulesOf returns the policy that must stand above the entries in a file, if any. It has a default,
 // because a file without entries would leave egress open.
-func RulesOf(described api.ListReply) endpoint.Policy {
+func RulesOf(described api.List) endpoint.Policy {
 	part, err := readPolicy([]byte(described.Policy))
 	if err != nil || described.Mode == "" {
 		return described.Policy
@@ -65,7 +65,7 @@ func RulesOf(described api.ListReply) endpoint.Policy {
 
 // Shown returns the Policy of a record for people, with all denials in the key deny. It leaves out the rule that
 // Compile adds for learning, because a file with that rule would open every site for good.
-func Shown(compiled endpoint.Policy, described api.ListReply) endpoint.Policy {
+func Shown(compiled endpoint.Policy, described api.List) endpoint.Policy {
 	own, err := policy.ParseOwn([]byte(compiled))
 	if err != nil {
 		return compiled

@@ -47,7 +47,7 @@ func (n NamedNetwork) member() *Member {
 	return m
 }
 
-func (n NamedNetwork) Describe(l lists.List) api.ListReply {
+func (n NamedNetwork) Describe(l lists.List) api.List {
 	reply := l.Describe()
 	reply.Changed = n.IsChanged()
 	reply.File = n.Net.ListFile
@@ -66,7 +66,7 @@ func (n NamedNetwork) List() (lists.List, []string) {
 }
 
 // Edit works out the new state of a network. It changes nothing.
-func (n NamedNetwork) Edit(change lists.Change) (next NamedNetwork, reply api.ListReply, _ error) {
+func (n NamedNetwork) Edit(change lists.Change) (next NamedNetwork, reply api.List, _ error) {
 	before, _ := n.List()
 	after, warnings, err := before.Edit(change)
 	if err != nil {
