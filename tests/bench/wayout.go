@@ -88,7 +88,7 @@ func benchWayOut(o options) (report.Figures, error) {
 // measureWayOut takes one measure after the other, so that the turns that it compares are close in time. A round has
 // the means of its turns.
 func measureWayOut(o options, kinds []string) (report.Rounds, error) {
-	nodes, err := o.startNodes(kinds, 2)
+	nodes, err := o.startNodes(kinds, 1)
 	if err != nil {
 		return nil, err
 	}
@@ -125,7 +125,14 @@ func costOut(measure string) func(*node, time.Duration, report.Sample) error {
 	}
 }
 
+// costBetweenPods adds the server's pod at its first call. That pod has no list, because a list closes its ports.
 func (n *node) costBetweenPods(window time.Duration, s report.Sample) (err error) {
+	if n.daemon != nil {
+		n.list = podList
+	}
+	if err := n.fill(2, time.Time{}, report.Sample{}); err != nil {
+		return err
+	}
 	s[betweenCPU], err = costOf(inPod(0, costLine("request", "p1", n.pods[1], window)))
 	return err
 }

@@ -15,7 +15,7 @@ func TestWayOutIsMeasured(t *testing.T) {
 	netlab.Program(t, "mk-cni")
 	netlab.Program(t, "ptp")
 	bin := filepath.Dir(netlab.Program(t, "mknetd"))
-	figures, err := benchPods(options{rounds: 1, window: 120 * time.Millisecond, only: []string{wayOut}, bin: bin})
+	figures, err := benchPods(options{rounds: 1, window: 200 * time.Millisecond, only: []string{wayOut}, bin: bin})
 	if err != nil {
 		t.Fatal(err)
 	}
