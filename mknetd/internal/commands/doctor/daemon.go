@@ -191,7 +191,7 @@ func checkObjects(_ context.Context, n *Input) []Finding {
 		default:
 			f.What = fmt.Sprintf("%s %s: %s", c.kind, more(first.Object, count), first.Problem)
 		}
-		if c.hidden || strings.HasPrefix(first.Problem, links.HiddenRoute) {
+		if c.hidden {
 			f.Do = "remove the foreign route or address, or make the container again. To see it: " +
 				inspect + " table all"
 		}

@@ -71,7 +71,7 @@ func ensureAddress(o *Object, s nsHandle, l netlink.Link) error {
 	return o.restoreDefaults(s)
 }
 
-func checkAddress(o *Object, s nsHandle, l netlink.Link) (problems []string, err error) {
+func checkAddress(o *Object, s nsHandle, l netlink.Link) (problems []problem, err error) {
 	var have netip.Prefix
 	if addr := o.Prefix.Addr(); addr.Is6() {
 		have, err = s.address6(l, addr)
@@ -79,7 +79,7 @@ func checkAddress(o *Object, s nsHandle, l netlink.Link) (problems []string, err
 		have, err = s.deviceAddress(o.Link, addr)
 	}
 	if have != o.Prefix {
-		return []string{"missing"}, err
+		return missingObject(), err
 	}
 	if o.Where == inNS && !o.inPod() {
 		return o.checkDefaultRoutes(s, l)

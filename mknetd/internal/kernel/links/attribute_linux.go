@@ -5,6 +5,8 @@ import (
 	"net"
 
 	"github.com/vishvananda/netlink"
+
+	"mknet/spec/endpoint"
 )
 
 // The objects of a list share one reading of a device. So each ensure here also updates that reading.
@@ -31,7 +33,7 @@ func (n numberAttribute[T]) ensure(o *Object, s nsHandle, l netlink.Link) error 
 	return nil
 }
 
-func (n numberAttribute[T]) check(o *Object, _ nsHandle, l netlink.Link) ([]string, error) {
+func (n numberAttribute[T]) check(o *Object, _ nsHandle, l netlink.Link) ([]problem, error) {
 	return difference(n.text(*n.field(l.Attrs())), n.text(T(o.Number))), nil
 }
 
@@ -46,7 +48,7 @@ func ensureMAC(o *Object, s nsHandle, l netlink.Link) error {
 	return nil
 }
 
-func checkMAC(o *Object, _ nsHandle, l netlink.Link) ([]string, error) {
+func checkMAC(o *Object, _ nsHandle, l netlink.Link) ([]problem, error) {
 	return difference(l.Attrs().HardwareAddr.String(), o.MAC.String()), nil
 }
 
@@ -73,9 +75,9 @@ func ensureUp(o *Object, s nsHandle, l netlink.Link) error {
 }
 
 // checkUp reads the administrative state, because a TUN without a shim has no carrier.
-func checkUp(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
+func checkUp(o *Object, s nsHandle, l netlink.Link) ([]problem, error) {
 	if o.isEnslaved(l) {
-		return []string{"is a port of " + s.linkName(l.Attrs().MasterIndex)}, nil
+		return []problem{{endpoint.Differs, "is a port of " + s.linkName(l.Attrs().MasterIndex)}}, nil
 	}
 	if l.Attrs().Flags&net.FlagUp == 0 {
 		return difference("down", "up"), nil
@@ -84,15 +86,15 @@ func checkUp(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
 	if dead == nil {
 		return nil, err
 	}
-	return []string{"has a " + dead.Type() + " that has dropped all packets"}, nil
+	return []problem{{endpoint.Differs, "has a " + dead.Type() + " that has dropped all packets"}}, nil
 }
 
 // isEnslaved reports whether another device takes the link's packets. The owner of a pod may want that.
 func (o *Object) isEnslaved(l netlink.Link) bool { return l.Attrs().MasterIndex != 0 && !o.inPod() }
 
-func difference(have, want string) []string {
+func difference(have, want string) []problem {
 	if have == want {
 		return nil
 	}
-	return []string{"is " + have + ", want " + want}
+	return []problem{{endpoint.Differs, "is " + have + ", want " + want}}
 }

@@ -123,13 +123,13 @@ func ensureBorrowed(o *Object, s nsHandle, _ netlink.Link) error {
 	return errors.Join(err, o.closeBorrowed(s, l))
 }
 
-func checkBorrowed(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
+func checkBorrowed(o *Object, s nsHandle, _ netlink.Link) ([]problem, error) {
 	l, err := o.device(s)
 	switch {
 	case err != nil:
 		return nil, err
 	case l == nil:
-		return []string{"missing: no device has the alternative name " + o.Value}, nil
+		return []problem{{endpoint.Missing, "missing: no device has the alternative name " + o.Value}}, nil
 	}
 	o.host.lent.Store(o.ep.Generation, l.Attrs().Index)
 	return nil, nil

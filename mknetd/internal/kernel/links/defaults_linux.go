@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/linux/ipnet"
+	"mknet/spec/endpoint"
 )
 
 // lostDefaults are rules and routes that the kernel has made in a child's namespace, and a flush has removed.
@@ -19,7 +20,7 @@ type lostDefaults struct {
 }
 
 // checkDefaultRules looks for the rules that lead to the tables local and main.
-func (o *Object) checkDefaultRules(have []netlink.Rule) (problems []string) {
+func (o *Object) checkDefaultRules(have []netlink.Rule) (problems []problem) {
 	o.lost.rules = nil
 	for _, table := range []struct {
 		name             string
@@ -35,14 +36,14 @@ func (o *Object) checkDefaultRules(have []netlink.Rule) (problems []string) {
 		})
 		if !found {
 			o.lost.rules = append(o.lost.rules, *want)
-			problems = append(problems, "the namespace has no rule for the table "+table.name)
+			problems = append(problems, problem{endpoint.Missing, "the namespace has no rule for the table " + table.name})
 		}
 	}
 	return problems
 }
 
 // checkDefaultRoutes looks for the routes that come with an address: to the address, and to its prefix.
-func (o *Object) checkDefaultRoutes(s nsHandle, l netlink.Link) (problems []string, err error) {
+func (o *Object) checkDefaultRoutes(s nsHandle, l netlink.Link) (problems []problem, err error) {
 	if o.routes == nil {
 		o.routes, err = s.table(unix.RT_TABLE_UNSPEC)
 		if err != nil {
@@ -59,7 +60,7 @@ func (o *Object) checkDefaultRoutes(s nsHandle, l netlink.Link) (problems []stri
 		})
 		if !found {
 			o.lost.routes = append(o.lost.routes, want)
-			problems = append(problems, "its route to "+to.String()+" is missing")
+			problems = append(problems, problem{endpoint.Missing, "its route to " + to.String() + " is missing"})
 		}
 	}
 	if l.Attrs().Flags&net.FlagUp == 0 { // the kernel makes them when the link comes up

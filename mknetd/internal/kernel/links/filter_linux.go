@@ -9,6 +9,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/tc"
+	"mknet/spec/endpoint"
 )
 
 // Each filter has a program of its own, with the endpoint's values as constants. So it
@@ -68,7 +69,7 @@ func ensureFilter(o *Object, s nsHandle, l netlink.Link) error {
 	return o.on(s, l).SetFilter(o.priority(), o.filterName(target), program)
 }
 
-func checkFilter(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
+func checkFilter(o *Object, s nsHandle, l netlink.Link) ([]problem, error) {
 	target, err := o.target(s)
 	if err != nil {
 		return nil, err
@@ -86,17 +87,17 @@ func checkFilter(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
 		switch f, isBPF := filter.(*netlink.BpfFilter); {
 		case !isBPF || f.Handle != tc.Handle:
 			if filter.Attrs().Priority > o.priority() { // ours would stand before it
-				return []string{"missing"}, nil
+				return missingObject(), nil
 			}
-			return []string{"another filter runs first: remove it, or give it priority 3 or more"}, nil
+			return []problem{{endpoint.Foreign, "another filter runs first: remove it, or give it priority 3 or more"}}, nil
 		case f.Priority != o.priority(): // our other one
 		case f.Name != o.filterName(target):
-			return []string{fmt.Sprintf("is %s, want %s", f.Name, o.filterName(target))}, nil
+			return differs("is %s, want %s", f.Name, o.filterName(target)), nil
 		default:
 			return nil, nil
 		}
 	}
-	return []string{"missing"}, nil
+	return missingObject(), nil
 }
 
 func (o *Object) programName() string { return "mknet_" + o.Value }

@@ -35,7 +35,7 @@ func (o *Object) inPod() bool { return o.ep.Mode.IsPod() && o.Where == inNS }
 
 // checkPodRoute accepts every table, metric and MTU, because later plugins such as sbr
 // change them.
-func checkPodRoute(o *Object, s nsHandle, link netlink.Link) ([]string, error) {
+func checkPodRoute(o *Object, s nsHandle, link netlink.Link) ([]problem, error) {
 	routes, err := s.table(unix.RT_TABLE_UNSPEC)
 	if err != nil || slices.ContainsFunc(routes, func(r netlink.Route) bool {
 		// IPv6 joins the routes of several interfaces if they have one metric.
@@ -46,7 +46,7 @@ func checkPodRoute(o *Object, s nsHandle, link netlink.Link) ([]string, error) {
 	}) {
 		return nil, err
 	}
-	return []string{"missing"}, nil
+	return missingObject(), nil
 }
 
 // HasDefaultRoute reports whether the main table of a namespace has a default route.

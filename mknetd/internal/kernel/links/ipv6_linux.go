@@ -88,11 +88,11 @@ func awaitLocal(o *Object, s nsHandle, _ netlink.Link) error {
 	return fib.AwaitLocal(s.route.Handle, o.Via, 10*time.Second)
 }
 
-func checkLocal(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
+func checkLocal(o *Object, s nsHandle, _ netlink.Link) ([]problem, error) {
 	if isLocal, err := fib.IsLocal(s.route.Handle, o.Via); isLocal || err != nil {
 		return nil, err
 	}
-	return []string{"missing"}, nil
+	return missingObject(), nil
 }
 
 // defaultMetric6 is the metric of an IPv6 route that names none (IP6_RT_PRIO_USER).

@@ -67,7 +67,7 @@ type (
 	// ensureFunc makes or repairs the object. The link is the device that has the object, if there is one.
 	ensureFunc func(*Object, nsHandle, netlink.Link) error
 	// checkFunc returns one line for each difference, and changes nothing.
-	checkFunc func(*Object, nsHandle, netlink.Link) ([]string, error)
+	checkFunc func(*Object, nsHandle, netlink.Link) ([]problem, error)
 	// removeFunc succeeds if the object is missing.
 	removeFunc func(context.Context, *Object, nsHandle) error
 )

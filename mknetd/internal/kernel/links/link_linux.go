@@ -108,23 +108,23 @@ func (o *Object) makeVeth(s nsHandle) error {
 	return err
 }
 
-func checkVeth(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
+func checkVeth(o *Object, s nsHandle, _ netlink.Link) ([]problem, error) {
 	return checkDevice(o, s, "veth")
 }
 
 // checkDevice compares type and alias. MTU and other attributes have their own objects.
-func checkDevice(o *Object, s nsHandle, linkType string) ([]string, error) {
+func checkDevice(o *Object, s nsHandle, linkType string) ([]problem, error) {
 	l, err := o.read(s)
 	switch {
 	case err != nil:
 		return nil, err
 	case l == nil:
-		return []string{"missing"}, nil
+		return missingObject(), nil
 	case l.Type() != linkType:
-		return []string{fmt.Sprintf("is a %s, want a %s", l.Type(), linkType)}, nil
+		return differs("is a %s, want a %s", l.Type(), linkType), nil
 	}
 	if g, ok := markOf(l); !ok || g != o.ep.Generation {
-		return []string{fmt.Sprintf("alias is %q, want %q", l.Attrs().Alias, o.ep.Generation.Alias())}, nil
+		return differs("alias is %q, want %q", l.Attrs().Alias, o.ep.Generation.Alias()), nil
 	}
 	o.found[[2]string{o.Where, o.Link}] = l
 	if o.leadsToGuest() {

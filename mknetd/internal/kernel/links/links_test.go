@@ -75,6 +75,10 @@ func (b *bench) faults(t testing.TB, ep endpoint.Endpoint) []string {
 		}
 		for _, f := range found {
 			list = append(list, f.String())
+			isHidden := strings.HasPrefix(f.Problem, "hidden by")
+			if f.Reason == "" || (f.Reason == endpoint.HiddenRoute) != isHidden {
+				t.Errorf("fault %s has the reason %q", f, f.Reason)
+			}
 			if f.Inspect == "" {
 				t.Errorf("fault %s has no command to look at it", f)
 			}

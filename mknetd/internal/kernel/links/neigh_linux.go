@@ -25,7 +25,7 @@ func ensureNeigh(o *Object, s nsHandle, l netlink.Link) error {
 	return nil
 }
 
-func checkNeigh(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
+func checkNeigh(o *Object, s nsHandle, l netlink.Link) ([]problem, error) {
 	if l.Attrs().Flags&net.FlagUp == 0 { // the kernel drops the neighbours of a device that is down
 		return nil, nil
 	}
@@ -34,11 +34,11 @@ func checkNeigh(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
 	case err != nil:
 		return nil, err
 	case n == nil:
-		return []string{"missing"}, nil
+		return missingObject(), nil
 	case n.State&netlink.NUD_PERMANENT != 0 && [6]byte(padded(n.HardwareAddr)) == o.MAC:
 		return nil, nil
 	}
-	return []string{fmt.Sprintf("is %s in state %#x, want %s, permanent", n.HardwareAddr, n.State, o.MAC)}, nil
+	return differs("is %s in state %#x, want %s, permanent", n.HardwareAddr, n.State, o.MAC), nil
 }
 
 // readNeigh asks for one entry, because a list walks those of all namespaces. It is nil if
@@ -75,7 +75,7 @@ func ensureARP(o *Object, s nsHandle, l netlink.Link) error {
 	return s.route.NeighSet(want)
 }
 
-func checkARP(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
+func checkARP(o *Object, s nsHandle, l netlink.Link) ([]problem, error) {
 	if l.Attrs().Flags&net.FlagUp == 0 { // as in checkNeigh
 		return nil, nil
 	}
@@ -83,9 +83,9 @@ func checkARP(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
 	case err != nil:
 		return nil, err
 	case n == nil:
-		return []string{"missing"}, nil
+		return missingObject(), nil
 	case n.State&(netlink.NUD_PERMANENT|netlink.NUD_NOARP) != 0 || n.Flags&netlink.NTF_EXT_LEARNED == 0:
-		return []string{fmt.Sprintf("has state %#x and flags %#x, want a dynamic entry with extern_learn", n.State, n.Flags)}, nil
+		return differs("has state %#x and flags %#x, want a dynamic entry with extern_learn", n.State, n.Flags), nil
 	}
 	return nil, nil
 }

@@ -101,6 +101,18 @@ func (o *Object) Remove(ctx context.Context) error {
 	return o.run(ctx, func(s nsHandle) error { return remove(ctx, o, s) })
 }
 
+// problem is the part of an endpoint.Fault that the check of a kind finds.
+type problem struct {
+	reason endpoint.Reason
+	text   string
+}
+
+func missingObject() []problem { return []problem{{endpoint.Missing, "missing"}} }
+
+func differs(format string, args ...any) []problem {
+	return []problem{{endpoint.Differs, fmt.Sprintf(format, args...)}}
+}
+
 // Check returns all differences. If the device is missing, only the device reports it.
 func (o *Object) Check(ctx context.Context) ([]endpoint.Fault, error) {
 	if o.Initial {
@@ -109,12 +121,13 @@ func (o *Object) Check(ctx context.Context) ([]endpoint.Fault, error) {
 	var faults []endpoint.Fault
 	err := o.run(ctx, func(s nsHandle) error {
 		problems, err := o.problems(s)
-		for _, problem := range problems {
+		for _, p := range problems {
 			f := endpoint.Fault{
 				Kind:    o.Kind.Name,
 				Object:  o.Name(),
 				Where:   o.Where,
-				Problem: problem,
+				Reason:  p.reason,
+				Problem: p.text,
 				Inspect: s.inspect(o.showCommand()),
 			}
 			if o.InResult {
@@ -127,7 +140,7 @@ func (o *Object) Check(ctx context.Context) ([]endpoint.Fault, error) {
 	return faults, err
 }
 
-func (o *Object) problems(s nsHandle) ([]string, error) {
+func (o *Object) problems(s nsHandle) ([]problem, error) {
 	if !o.isOnDevice() {
 		return o.Kind.check(o, s, nil)
 	}

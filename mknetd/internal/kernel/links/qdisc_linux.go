@@ -166,29 +166,29 @@ func ensureQdisc(o *Object, s nsHandle, l netlink.Link) error {
 	return nil
 }
 
-func checkQdisc(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
+func checkQdisc(o *Object, s nsHandle, l netlink.Link) ([]problem, error) {
 	have, err := readQdisc(s, l, netlink.HANDLE_ROOT)
 	if err != nil {
 		return nil, err
 	}
 	if have == nil {
-		return []string{"missing"}, nil
+		return missingObject(), nil
 	}
 	want := o.tbf(l)
 	tbf, ok := have.(*netlink.Tbf)
 	if !ok || have.Attrs().Handle != want.Handle {
-		return []string{fmt.Sprintf("is a %s, want a tbf", have.Type())}, nil
+		return differs("is a %s, want a tbf", have.Type()), nil
 	}
 	if tbf.Rate != want.Rate || tbf.Buffer != want.Buffer || tbf.Limit != want.Limit {
-		const problem = "rate is %d bit/s, want %d bit/s with burst %d bit"
-		return []string{fmt.Sprintf(problem, tbf.Rate*8, want.Rate*8, o.burstBits())}, nil
+		const format = "rate is %d bit/s, want %d bit/s with burst %d bit"
+		return differs(format, tbf.Rate*8, want.Rate*8, o.burstBits()), nil
 	}
 	if !hasFairQueue.Load() {
 		return nil, nil
 	}
 	queue, err := readQdisc(s, l, tbfClass)
 	if err == nil && (queue == nil || queue.Type() != "fq_codel") {
-		return []string{"has no fq_codel"}, nil
+		return []problem{{endpoint.Differs, "has no fq_codel"}}, nil
 	}
 	return nil, err
 }

@@ -164,10 +164,7 @@ func (o *Object) ourRoute(have netlink.Route, link netlink.Link) bool {
 	return have.LinkIndex == link.Attrs().Index
 }
 
-// HiddenRoute begins the problem of a route that no repair can bring back.
-const HiddenRoute = "hidden by a foreign route: "
-
-func checkRoute(o *Object, s nsHandle, link netlink.Link) ([]string, error) {
+func checkRoute(o *Object, s nsHandle, link netlink.Link) ([]problem, error) {
 	if o.inPod() {
 		return checkPodRoute(o, s, link)
 	}
@@ -178,18 +175,18 @@ func checkRoute(o *Object, s nsHandle, link netlink.Link) ([]string, error) {
 	want := o.message(link)
 	switch {
 	case have == nil:
-		return []string{"missing"}, nil
+		return missingObject(), nil
 	case sameRoute(*have, *want):
 		return nil, nil
 	case o.ourRoute(*have, link):
-		return []string{fmt.Sprintf("is %s, want %s", s.describe(*have), s.describe(*want))}, nil
+		return differs("is %s, want %s", s.describe(*have), s.describe(*want)), nil
 	case s.ns == nil && ipnet.Prefix(have.Dst).Bits() <= o.Prefix.Bits() && ipnet.Prefix(have.Dst) != o.Prefix:
 		if have.Table != unix.RT_TABLE_MAIN {
-			return []string{"missing, or a routing rule prefers " + s.describe(*have)}, nil
+			return []problem{{endpoint.Missing, "missing, or a routing rule prefers " + s.describe(*have)}}, nil
 		}
-		return []string{"missing"}, nil // the kernel found a wider route instead
+		return missingObject(), nil // the kernel found a wider route instead
 	}
-	return []string{HiddenRoute + s.describe(*have)}, nil
+	return []problem{{endpoint.HiddenRoute, "hidden by a foreign route: " + s.describe(*have)}}, nil
 }
 
 // removeRoute removes unreachable routes. The kernel removes all others with their
@@ -260,12 +257,12 @@ func (s nsHandle) rules() ([]netlink.Rule, error) {
 	return rules, nil
 }
 
-func checkRule(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
+func checkRule(o *Object, s nsHandle, _ netlink.Link) ([]problem, error) {
 	rules, err := s.rules()
 	if err != nil {
 		return nil, err
 	}
-	var problems []string
+	var problems []problem
 	found, family := false, o.rule().Family
 	for _, r := range rules {
 		switch {
@@ -273,11 +270,12 @@ func checkRule(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
 		case r.Priority == int(o.Priority) && r.IifName == o.Link && r.Table == int(o.Table):
 			found = true
 		case r.Priority > 0 && r.Priority < int(o.Priority) && (r.IifName == "" || r.IifName == o.Link) && r.Protocol != Protocol:
-			problems = append(problems, fmt.Sprintf("a foreign rule with priority %d comes before it", r.Priority))
+			text := fmt.Sprintf("a foreign rule with priority %d comes before it", r.Priority)
+			problems = append(problems, problem{endpoint.Foreign, text})
 		}
 	}
 	if !found {
-		problems = append([]string{"missing"}, problems...)
+		problems = append(missingObject(), problems...)
 	}
 	if !o.inPod() {
 		problems = append(problems, o.checkDefaultRules(rules)...)

@@ -95,18 +95,18 @@ func ensureSysctl(o *Object, s nsHandle, l netlink.Link) error {
 	return err
 }
 
-func checkSysctl(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
+func checkSysctl(o *Object, s nsHandle, l netlink.Link) ([]problem, error) {
 	switch have, err := o.sysctlValue(s, l); {
 	case err != nil, have == "" && o.Optional:
 		return nil, err
 	case have == "":
-		return []string{"missing"}, nil
+		return missingObject(), nil
 	case !o.accepts(have):
 		read := func() error { _, err := procsys.Read(o.pathOn(l)); return err }
 		if o.Optional && errors.Is(s.do(read), fs.ErrNotExist) { // ensureSysctl cannot set it
 			return nil, nil
 		}
-		return []string{fmt.Sprintf("is %s, want %s", have, o.Value)}, nil
+		return differs("is %s, want %s", have, o.Value), nil
 	}
 	return nil, nil
 }

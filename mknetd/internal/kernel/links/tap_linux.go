@@ -15,7 +15,7 @@ func ensureTAP(o *Object, s nsHandle, _ netlink.Link) error {
 	return ensureTuntap(o, s, tap.Queues > 1, func(mark func() error) error { return createTAP(tap, mark) })
 }
 
-func checkTAP(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
+func checkTAP(o *Object, s nsHandle, _ netlink.Link) ([]problem, error) {
 	return checkDevice(o, s, "tuntap")
 }
 

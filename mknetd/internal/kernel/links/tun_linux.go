@@ -69,7 +69,7 @@ func (o *Object) markTun(s nsHandle, multiQueue bool) error {
 	return tunqueue.Configure(s.route, l, tunqueue.ForForwarding)
 }
 
-func checkTun(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
+func checkTun(o *Object, s nsHandle, _ netlink.Link) ([]problem, error) {
 	problems, err := checkDevice(o, s, "tuntap")
 	if err != nil || problems != nil {
 		return problems, err
@@ -80,10 +80,10 @@ func checkTun(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
 	}
 	if t, ok := l.(*netlink.Tuntap); ok {
 		if t.Mode != netlink.TUNTAP_MODE_TUN || t.Flags&netlink.TUNTAP_MULTI_QUEUE == 0 {
-			problems = append(problems, "is not a multi-queue TUN")
+			problems = append(problems, problem{endpoint.Differs, "is not a multi-queue TUN"})
 		}
 		if t.NonPersist {
-			problems = append(problems, "is not persistent")
+			problems = append(problems, problem{endpoint.Differs, "is not persistent"})
 		}
 	}
 	return problems, nil

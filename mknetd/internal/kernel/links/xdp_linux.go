@@ -7,15 +7,17 @@ import (
 	"github.com/cilium/ebpf/link"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"mknet/spec/endpoint"
 )
 
 const errXDP = refusal("has an XDP program, which would bypass all rules of mknet (with kerf, use plain --virtio=net)")
 
 func hasXDP(l netlink.Link) bool { return l.Attrs().Xdp != nil && l.Attrs().Xdp.Attached }
 
-func checkNoXDP(_ *Object, _ nsHandle, l netlink.Link) ([]string, error) {
+func checkNoXDP(_ *Object, _ nsHandle, l netlink.Link) ([]problem, error) {
 	if hasXDP(l) {
-		return []string{errXDP.Error()}, nil
+		return []problem{{endpoint.Foreign, errXDP.Error()}}, nil
 	}
 	return nil, nil
 }
