@@ -20,7 +20,7 @@ func checkFlowtables(_ context.Context, n *Input) (found []Finding) {
 	if err != nil && !lacksNFTables(err) {
 		return n.unreadable("the flowtables cannot be checked: " + err.Error())
 	}
-	n.noteError(err, nfTables.fix)
+	n.noteError(err, nfTables.fix.text)
 	for _, f := range all {
 		inside := slices.DeleteFunc(n.withStandIns(), func(ep endpoint.Endpoint) bool { return !f.Has(ep.HostLink) })
 		if len(inside) == 0 {

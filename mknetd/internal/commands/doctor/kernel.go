@@ -29,29 +29,42 @@ import (
 // feature is something that mknet needs from the kernel. doctor tries it, because a version
 // number tells neither of backports nor of missing modules.
 type feature struct {
-	name, fix string
-	try       func() error // runs in a scratch namespace
+	name string
+	fix  kernelFix
+	try  func() error // runs in a scratch namespace
 }
 
+// kernelFix gives the kernel a feature. Its reason is that of the finding.
+type kernelFix struct {
+	reason endpoint.Reason
+	text   string
+}
+
+// noOption is the reason for a feature that cannot be a module.
+const noOption = "no-option"
+
+func newKernel(options string) kernelFix { return kernelFix{noOption, "boot a kernel with " + options} }
+
 // module names options of deploy/kernel.config.
-func module(names string, options ...string) string {
-	return fmt.Sprintf("run `%s`, or boot a kernel with CONFIG_%s",
+func module(names string, options ...string) kernelFix {
+	text := fmt.Sprintf("run `%s`, or boot a kernel with CONFIG_%s",
 		cure.AsRoot("modprobe "+names), strings.Join(options, " and CONFIG_"))
+	return kernelFix{"no-module", text}
 }
 
 var (
 	tunFix       = module("tun", "TUN")
-	namespaceFix = "boot a kernel with CONFIG_NAMESPACES and CONFIG_NET_NS"
+	namespaceFix = newKernel("CONFIG_NAMESPACES and CONFIG_NET_NS")
 	iptablesFix  = module("-a nft_compat ip_tables", "NETFILTER_XTABLES", "IP_NF_IPTABLES")
 )
 
 // features take little time, so doctor always tries them.
 var features = []feature{
-	{"the socket option SO_NETNS_COOKIE", "boot Linux 5.14 or newer", netns.ProbeCookies},
+	{"the socket option SO_NETNS_COOKIE", kernelFix{noOption, "boot Linux 5.14 or newer"}, netns.ProbeCookies},
 	{"a veth pair", module("veth", "VETH"), func() error {
 		return netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "probe0"}, PeerName: "probe1"})
 	}},
-	{"a routing rule", "boot a kernel with CONFIG_IP_ADVANCED_ROUTER and CONFIG_IP_MULTIPLE_TABLES", tryRoutingRule(unix.AF_INET)},
+	{"a routing rule", newKernel("CONFIG_IP_ADVANCED_ROUTER and CONFIG_IP_MULTIPLE_TABLES"), tryRoutingRule(unix.AF_INET)},
 	{"a packet socket, for DHCP and the HTTP relay", module("af_packet", "PACKET"), func() error {
 		fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 		if err != nil {
@@ -91,7 +104,7 @@ var (
 // features6 and extensions6 are tried only on a dual-stack node.
 var (
 	features6 = []feature{
-		{"a routing rule for IPv6", "boot a kernel with CONFIG_IPV6_MULTIPLE_TABLES", tryRoutingRule(unix.AF_INET6)},
+		{"a routing rule for IPv6", newKernel("CONFIG_IPV6_MULTIPLE_TABLES"), tryRoutingRule(unix.AF_INET6)},
 		{"the nf_tables expression fib for IPv6", module("nft_fib_ipv6", "NF_TABLES_IPV6", "NFT_FIB_IPV6"), tryRuleIn(nftables.TableFamilyIPv6, &expr.Fib{Register: 1, FlagDADDR: true, ResultADDRTYPE: true})},
 	}
 	extensions6 = []extension{
@@ -108,7 +121,7 @@ var table6 = feature{
 }
 
 // programs is slow, so doctor does not try it if mknetd has them loaded.
-var programs = feature{"mknet's eBPF code", "boot a kernel with CONFIG_BPF_SYSCALL and CONFIG_BPF_JIT. Before Linux 6.8 it also needs CONFIG_DEBUG_INFO_BTF", func() error {
+var programs = feature{"mknet's eBPF code", newKernel("CONFIG_BPF_SYSCALL and CONFIG_BPF_JIT. Before Linux 6.8 it also needs CONFIG_DEBUG_INFO_BTF"), func() error {
 	if _, err := datapath.MeasureVerifier(); !errors.Is(err, datapath.ErrNoCosts) {
 		return err
 	}
@@ -137,7 +150,7 @@ var extensions = []extension{
 // checkKernel tries the features also while mknetd runs, because it starts without many of them.
 func checkKernel(ctx context.Context, n *Input) (found []Finding) {
 	if tun, err := os.Open(filepath.Join(n.Dev, "net/tun")); err != nil {
-		found = one("child kernels get no network: "+err.Error(), tunFix)
+		found = oneFor("no-tun", "child kernels get no network: "+err.Error(), tunFix.text)
 	} else {
 		tun.Close()
 	}
@@ -164,14 +177,14 @@ func checkKernel(ctx context.Context, n *Input) (found []Finding) {
 		return nil
 	})
 	if err != nil {
-		found = append(found, Finding{What: "a network namespace cannot be made: " + err.Error(), Do: namespaceFix})
+		found = append(found, finding(noOption, "a network namespace cannot be made: "+err.Error(), namespaceFix.text))
 	}
 	mayLackPrograms := n.daemonErr != nil || n.hasCause("no-data-path")
 	if mayLackPrograms && (n.Config.RequiresEBPF() || n.named) {
 		found = append(found, lacking(programs)...)
 	}
 	for i, f := range found {
-		if strings.HasPrefix(f.Do, "boot a kernel") {
+		if f.Reason == noOption { // such a fix has no command
 			found[i].Do += n.thenCheck()
 		}
 	}
@@ -181,7 +194,8 @@ func checkKernel(ctx context.Context, n *Input) (found []Finding) {
 func lacking(features ...feature) (found []Finding) {
 	for _, f := range features {
 		if err := f.try(); err != nil {
-			found = append(found, Finding{What: fmt.Sprintf("the kernel refuses %s: %s", f.name, firstLine(err.Error())), Do: f.fix})
+			found = append(found, finding(f.fix.reason,
+				fmt.Sprintf("the kernel refuses %s: %s", f.name, firstLine(err.Error())), f.fix.text))
 		}
 	}
 	return found
@@ -200,10 +214,11 @@ func lackingExtensions(ctx context.Context, program string, all []extension) []F
 		}
 	}
 	if len(names) == 0 {
-		return one(program+" refuses a set of rules: "+reason.Error(), iptablesFix)
+		return oneFor("rules-refused", program+" refuses a set of rules: "+reason.Error(), iptablesFix.text)
 	}
-	return one(fmt.Sprintf("%s cannot use %s, so mknetd cannot write its rules: %v", program, strings.Join(names, ", "), reason),
-		module("-a nft_compat "+strings.Join(modules, " "), options...)+
+	return oneFor("no-extension",
+		fmt.Sprintf("%s cannot use %s, so mknetd cannot write its rules: %v", program, strings.Join(names, ", "), reason),
+		module("-a nft_compat "+strings.Join(modules, " "), options...).text+
 			", or install iptables again. RHEL has the modules in kernel-modules-extra")
 }
 

@@ -9,12 +9,12 @@ import (
 )
 
 func TestAdviceAgreesWithKernelConfig(t *testing.T) {
-	advice := []string{tunFix, namespaceFix, iptablesFix}
+	advice := []string{tunFix.text, namespaceFix.text, iptablesFix.text}
 	for _, f := range slices.Concat(features, features6, nftFeatures, []feature{nfTables, table6, programs}) {
-		advice = append(advice, f.fix)
+		advice = append(advice, f.fix.text)
 	}
 	for _, e := range slices.Concat(extensions, extensions6) {
-		advice = append(advice, module(e.module, e.option))
+		advice = append(advice, module(e.module, e.option).text)
 	}
 	option := regexp.MustCompile(`CONFIG_\w+`)
 	named := option.FindAllString(strings.Join(advice, " "), -1)

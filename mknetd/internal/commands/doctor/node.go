@@ -32,7 +32,7 @@ func (n *Input) sysctl(name string) int {
 
 func checkConntrack(_ context.Context, n *Input) []Finding {
 	_, err := os.ReadFile(filepath.Join(n.Proc, "sys/net/netfilter/nf_conntrack_max"))
-	n.noteError(err, module("nf_conntrack", "NF_CONNTRACK"))
+	n.noteError(err, module("nf_conntrack", "NF_CONNTRACK").text)
 	count, limit := n.sysctl("netfilter/nf_conntrack_count"), n.sysctl("netfilter/nf_conntrack_max")
 	if limit == 0 || count*10 < limit*9 {
 		return nil

@@ -27,13 +27,13 @@ func checkPools(_ context.Context, n *Input) (found []Finding) {
 	}
 	overlaps, err := links.New().Overlaps(n.Config.Ranges())
 	if err != nil {
-		return one("routes cannot be read: "+err.Error(), n.runAgain())
+		return n.unreadable("routes cannot be read: " + err.Error())
 	}
 	for _, o := range overlaps {
 		if o.ByDefaults { // the first child gets an error with the cure
 			continue
 		}
-		found = append(found, Finding{What: o.String(), Do: overlapAdvice})
+		found = append(found, finding("pool-overlap", o.String(), overlapAdvice))
 	}
 	return found
 }
@@ -65,11 +65,10 @@ func (n *Input) coveredPools() (found []Finding) {
 			names = append(names, name)
 			commands = append(commands, command)
 		}
-		found = append(found, Finding{
-			What: fmt.Sprintf("%s (%s) has no usable address, because routes of the host cover all free ones: %s",
+		found = append(found, finding("pool-covered",
+			fmt.Sprintf("%s (%s) has no usable address, because routes of the host cover all free ones: %s",
 				p.name, p.prefix, more(strings.Join(names, ", "), len(covering)-len(names)+1)),
-			Do: "configure another pool in " + n.ConfigAt + ". Or, if the host does not need them: " + cure.AsRoot(commands...),
-		})
+			"configure another pool in "+n.ConfigAt+". Or, if the host does not need them: "+cure.AsRoot(commands...)))
 	}
 	return found
 }
