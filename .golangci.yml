@@ -5,12 +5,19 @@ run:
   tests: true
 linters:
   default: none
-  enable: [govet, staticcheck, errcheck, errorlint, unused, ineffassign, unconvert, wastedassign, misspell, nolintlint, depguard, forbidigo, sloglint]
+  enable: [govet, staticcheck, errcheck, errorlint, unused, ineffassign, unconvert, wastedassign, misspell, nolintlint, depguard, forbidigo, sloglint, gocritic]
   settings:
     staticcheck:
       checks: [all, -ST1000, -QF1001, -QF1008]
     lll: # scripts/long-lines.sh turns it on, for new lines only
       line-length: 120
+    gocritic:
+      disable-all: true
+      enabled-checks: [ruleguard]
+      settings:
+        ruleguard:
+          failOn: all
+          rules: ${base-path}/scripts/lint/rules.go
     nolintlint:
       require-explanation: true
       require-specific: true
@@ -234,6 +241,9 @@ linters:
     rules:
       - path: internal/linux/netns/|tests/lab/netlab/
         linters: [forbidigo]
+      # Tests assert the words of messages.
+      - path: _test\.go|tests/|scripts/demo/
+        linters: [gocritic]
       - path: tests/lab/suite/
         linters: [forbidigo]
         text: skips a test

@@ -66,7 +66,7 @@ func stateOf(node *corev1.Node) tunnel.State {
 		}
 	}
 	// kubelet has one reason for all causes, so only its message shows that it waits for the CNI list.
-	waitsForNetwork := strings.Contains(ready.Message, "NetworkReady=false")
+	waitsForNetwork := strings.Contains(ready.Message, "NetworkReady=false") //nolint:gocritic // kubelet's message
 	switch {
 	case ready.Status == corev1.ConditionUnknown, ready.Status == corev1.ConditionFalse && !waitsForNetwork:
 		return tunnel.Down
