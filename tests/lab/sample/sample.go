@@ -67,6 +67,10 @@ func EachWithSavedChanges(t *testing.T, f func(t *testing.T, dir string)) {
 // pod stopped, an operator had allowed own.test, revoked gone.test and denied x.wild.test.
 func EachWithUsage(t *testing.T, f func(t *testing.T, dir string)) { eachFound(t, "-usage", f) }
 
+// EachWithTCPEntries is EachWithUsage from 155e755d on. Each ADD had listed db.test:5432/tcp, and an operator had
+// allowed raw.test:443/tcp.
+func EachWithTCPEntries(t *testing.T, f func(t *testing.T, dir string)) { each(t, 11, "-usage", f) }
+
 // EachBackup runs f with a file backup.json, which `mknetd state export` has written for the node of Each.
 func EachBackup(t *testing.T, f func(t *testing.T, dir string)) { eachFound(t, "-backup", f) }
 

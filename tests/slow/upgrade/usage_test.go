@@ -17,10 +17,11 @@ func TestUpgradeOfUsage(t *testing.T) {
 	const limit = "ingress=80mbit,egress=40mbit"
 	c, today := newCDN(t)
 	mknetd := func(args ...string) string { return netlab.Run(t, c.Daemon, append(args, "--config", c.Config)...) }
-	list := node.Keys{"list": node.Keys{"entries": []string{netlab.InternetAddr + ":*", "*.wild.test", "gone.test"}}}
+	entries := []string{netlab.InternetAddr + ":*", "*.wild.test", "gone.test", "db.test:5432/tcp"}
+	list := node.Keys{"list": node.Keys{"entries": entries}}
 	bootEdited := func(kind, name string) *node.Workload {
 		w := c.BootWorkload(t, kind, name, list)
-		mknetd("policy", "allow", name, "own.test")
+		mknetd("policy", "allow", name, "own.test", "raw.test:443/tcp")
 		mknetd("policy", "revoke", name, "gone.test")
 		mknetd("policy", "deny", name, "x.wild.test")
 		return w

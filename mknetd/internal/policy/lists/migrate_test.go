@@ -51,6 +51,23 @@ func TestStoredListsOfEachRelease(t *testing.T) {
 	})
 }
 
+// Only a port with a check, such as 443, needs its /tcp.
+func TestStoredEntriesWithTCPKeepTheirMeaning(t *testing.T) {
+	sample.EachWithTCPEntries(t, func(t *testing.T, dir string) {
+		all, err := records.Peek(dir + "/state")
+		if err != nil || len(all) != 2 {
+			t.Fatalf("got %d records and %v, want the pod and the child", len(all), err)
+		}
+		for _, ep := range all {
+			list, err := Of(ep)
+			words := list.sum().Entries.Words()
+			if err != nil || !slices.Contains(words, "db.test:5432") || !slices.Contains(words, "raw.test:443/tcp") {
+				t.Errorf("%s has the entries %q and %v, want db.test:5432 and raw.test:443/tcp", ep.PodName(), words, err)
+			}
+		}
+	})
+}
+
 func TestRecordsOfOlderReleases(t *testing.T) {
 	const wildcard = `{"to":[{"domain":"*.a.test"}],"protocol":"tls","ports":[{"port":443}]}`
 	const dead = `{"to":[{"domain":"x.a.test","address":"100::1"}],"protocol":"udp","ports":[{"port":53}]}`
