@@ -1,10 +1,10 @@
 package cli
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
-	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -33,31 +33,36 @@ func nftRule(table, kind, hook, rule string) string {
 const removeTables = `for table in "ip site" "ip6 mknet-site" "inet mknet" "inet site" "ip mknet-shares-x"; do
 	nft "add table $table; delete table $table"; done; nft "add chain ip nat c; delete chain ip nat c"`
 
-var namedHandle = regexp.MustCompile(`nft (\S+ \S+ \S+): (handle \d+)`)
+// apply adds the rule until the test ends, and returns the command that deletes a rule of iptables or ip.
+func (c blamed) apply(t *testing.T) (undo string) {
+	netlab.Shell(t, c.make)
+	undo = strings.NewReplacer(" -I ", " -D ", "rule add", "rule del").Replace(c.make)
+	t.Cleanup(func() { netlab.Shell(t, undo+" || true; "+removeTables) })
+	return undo
+}
 
-// wantBlame waits for doctor's one finding, pastes its command, and deletes the rule that it names.
-func (c blamed) wantBlame(t *testing.T, n *node.Node, alsoCheck func()) {
-	var found []string
+// wantBlame waits for doctor's one finding, pastes its command, and returns the finding's arguments.
+func (c blamed) wantBlame(t *testing.T, n *node.Node, reason string) map[string]string {
+	var found []struct {
+		Reason, What, Do string
+		Args             map[string]string
+	}
 	netlab.Eventually(t, node.Patience/3, func() error {
-		found = n.Doctor(t, probeChecks)
-		if len(found) == 0 {
-			return errors.New("doctor finds nothing")
+		out, _ := netlab.Try(n.Daemon, "doctor", "--config", n.Config, "-o", "json", "--check", probeChecks)
+		if json.Unmarshal([]byte(out), &found) != nil || len(found) == 0 {
+			return errors.New("doctor finds nothing: " + out)
 		}
 		return nil
 	})
-	if len(found) != 1 || !strings.Contains(found[0], c.words) || strings.Contains(found[0], "MKNET-PRE") {
-		t.Fatalf("doctor finds %q, want one finding with %q", found, c.words)
+	if len(found) != 1 || found[0].Reason != reason {
+		t.Fatalf("doctor finds %q, want one finding with the reason %s", found, reason)
 	}
-	alsoCheck()
-	_, command, _ := strings.Cut(found[0], "To see it: ")
-	listing := netlab.Run(t, "sh", "-ec", command)
-	netlab.Contains(t, listing, c.shown)
-	if all := namedHandle.FindAllStringSubmatch(found[0], -1); all != nil {
-		rule := all[len(all)-1]
-		netlab.Run(t, "nft", "delete rule "+rule[1]+" "+rule[2])
-	} else {
-		netlab.Shell(t, strings.NewReplacer(" -I ", " -D ", "rule add", "rule del").Replace(c.make))
+	if !strings.Contains(found[0].What, c.words) {
+		t.Errorf("%q lacks %q", found[0].What, c.words)
 	}
+	_, command, _ := strings.Cut(found[0].Do, "To see it: ")
+	netlab.Contains(t, netlab.Run(t, "sh", "-ec", command), c.shown)
+	return found[0].Args
 }
 
 func TestDoctorAndTraceBlameTheCause(t *testing.T) {
@@ -67,8 +72,8 @@ func TestDoctorAndTraceBlameTheCause(t *testing.T) {
 
 	t.Run("requests expire at the first router", func(t *testing.T) {
 		c := blamed{"", v6, "ip6tables -t mangle -I POSTROUTING -o up0 -j HL --hl-set 1", "--hl-set 1 (ttl)", "-j HL"}
-		netlab.Shell(t, c.make)
-		c.wantBlame(t, n, func() {})
+		c.apply(t)
+		c.wantBlame(t, n, "ttl-expires")
 	})
 
 	transparent := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
@@ -86,7 +91,28 @@ func TestDoctorAndTraceBlameTheCause(t *testing.T) {
 	}
 	const port, ofIPTables = "tcp dport 8080 ", " -I PREROUTING -p tcp --dport 8080 -j "
 	const byMap = "dnat ip to tcp dport map { 8080 : " + netlab.HostAddr + " }"
-	for _, c := range []blamed{
+	run := func(reason string, cases []blamed) {
+		for _, c := range cases {
+			t.Run(c.name, func(t *testing.T) {
+				server := servers[c.family]
+				undo := c.apply(t)
+				stop := node.KeepTrying(t, child.Namespace, server)
+				args := c.wantBlame(t, n, reason)
+				said := n.Command("trace", "child", server)
+				answer, _, _ := strings.Cut(said, "\n")
+				if strings.HasPrefix(answer, "yes") || !strings.Contains(answer, strings.TrimPrefix(c.words, "route: ")) {
+					t.Errorf("trace must name %q in its first line:\n%s", c.words, said)
+				}
+				stop()
+				if strings.HasPrefix(c.make, "nft") { // delete only the rule that doctor has named
+					undo = fmt.Sprintf("nft delete rule %s %s %s %s", args["family"], args["table"], args["chain"], args["rule"])
+				}
+				netlab.Shell(t, undo)
+				netlab.MustConnect(t, child.Namespace, server)
+			})
+		}
+	}
+	run("diverted", []blamed{
 		{"redirect", v6, nftRule("ip6 mknet-site", "nat", "prerouting", port+"redirect to :9"), "(redirect)", "redirect to"},
 		{"dnat by a map", v4, nftRule("inet mknet", "nat", "prerouting", byMap), "(dnat)", "dnat ip to"},
 		{"nft in the table nat", v4, nftRule("ip nat", "nat", "prerouting", port+"redirect"), "(redirect)", "redirect"},
@@ -94,28 +120,18 @@ func TestDoctorAndTraceBlameTheCause(t *testing.T) {
 		{"TPROXY", v4, "iptables -t mangle" + ofIPTables + "TPROXY --on-port 9", "no transparent proxy", "-j TPROXY"},
 		{"NETMAP", v4, "iptables -t nat" + ofIPTables + "NETMAP --to " + netlab.HostAddr, "(netmap)", "-j NETMAP"},
 		{"legacy", v6, "ip6tables-legacy -t nat" + ofIPTables + "REDIRECT", "-j REDIRECT (counted", "REDIRECT"},
+	})
+	run("ttl-expires", []blamed{
 		{"ttl", v4, nftRule("ip site", "filter", "forward", "ip ttl set 1"), "(ttl)", "ttl set 1"},
 		{"hop limit", v6, nftRule("inet site", "filter", "prerouting", port+"ip6 hoplimit set 1"), "(ttl)", "hoplimit set"},
 		{"TTL of replies", v4, "iptables -t mangle -I PREROUTING -i up0 -j TTL --ttl-set 2", "2 (ttl)", "-j TTL"},
+	})
+	run("no-route-back", []blamed{
 		{"blackhole", v4, "ip rule add pref 50 to 172.30.0.0/16 blackhole", "has no route back", "blackhole"},
+	})
+	run("no-route", []blamed{
 		{"unreachable", v6, "ip -6 rule add pref 50 to " + v6.Internet + " unreachable", "route: the kernel", "unreachable"},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			server := servers[c.family]
-			netlab.Shell(t, c.make)
-			defer netlab.Shell(t, removeTables)
-			stop := node.KeepTrying(t, child.Namespace, server)
-			c.wantBlame(t, n, func() {
-				said := n.Command("trace", "child", server)
-				answer, _, _ := strings.Cut(said, "\n")
-				if strings.HasPrefix(answer, "yes") || !strings.Contains(answer, strings.TrimPrefix(c.words, "route: ")) {
-					t.Errorf("trace must name %q in its first line:\n%s", c.words, said)
-				}
-			})
-			stop()
-			netlab.MustConnect(t, child.Namespace, server)
-		})
-	}
+	})
 
 	t.Run("a TTL that is high enough", func(t *testing.T) {
 		netlab.Shell(t, nftRule("ip site", "filter", "forward", "ip ttl set 2"))
