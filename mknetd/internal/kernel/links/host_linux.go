@@ -22,6 +22,9 @@ import (
 
 // Host is the host's network namespace. You may use it concurrently.
 type Host struct {
+	// WatchesAllLinks makes Watch also report the links that lead nowhere, and their addresses.
+	WatchesAllLinks bool
+
 	route     *netns.Route // for long lists and deletions, which must not delay an ADD
 	kept      *netns.Route // for other requests; nil without Open
 	deletions *batch.Queue[netlink.Link]
@@ -29,6 +32,7 @@ type Host struct {
 	lent      sync.Map                 // index of the borrowed device, by generation
 	guests    sync.Map                 // ID of a guest's namespace (ip netns list-id), by generation
 	pools     sync.Map                 // the prefixes of RoutePools and EnsurePoolRule, for Watch
+	named     sync.Map                 // the names that UplinkIn has got, for Watch
 	jumps     atomic.Pointer[jumps]    // nil without a data path
 	foreign   atomic.Pointer[sync.Map] // isNotable of all other links, by index; nil without Watch
 	nsIDs     namespaceIDs

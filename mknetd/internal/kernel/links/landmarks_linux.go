@@ -14,7 +14,7 @@ import (
 
 // A host with BGP or a large VPN has many routes, and they change all the time. But they share a few next hops,
 // and only the widest routes of each decide the results of Uplink, Reach and Networks. This file tells those
-// routes from the others.
+// routes from the others, and their links from those of containers.
 
 // nextHop is what many routes have in common.
 type nextHop struct {
@@ -46,11 +46,49 @@ func (a rank) compare(b rank) int {
 	return cmp.Or(a.to.Bits()-b.to.Bits(), cmp.Compare(a.metric, b.metric), a.to.Compare(b.to))
 }
 
+// weight says when a change matters. Each change matters if it touches a pool or a landmark's destination.
+type weight byte
+
+const (
+	always    weight = iota
+	byRank           // a route of another program
+	byLink           // a link, its addresses, and the routes that the kernel makes for each of them
+	onlyPools        // a route to one neighbour, such as a container
+)
+
 // change is a change of the host, or a route in a dump. The zero value always matters.
 type change struct {
-	ignorable bool // false for routes of mknet and of the kernel, which have only a rank
+	weight
 	nextHop
 	rank
+	source netip.Addr // the kernel deletes the route with this address, and does not report that
+}
+
+// addressChanges reads an address's message. It returns a change for the address, and one for its network.
+func addressChanges(data []byte) (all []change) {
+	head, attributes := nl.DeserializeIfAddrmsg(data), nlio.Behind(data, unix.SizeofIfAddrmsg)
+	peer, _ := netip.AddrFromSlice(attributes.Get(unix.IFA_ADDRESS))
+	local, _ := netip.AddrFromSlice(attributes.Get(unix.IFA_LOCAL))
+	for _, to := range []netip.Prefix{Single(cmp.Or(local, peer)), netip.PrefixFrom(peer, int(head.Prefixlen))} {
+		all = append(all, change{weight: byLink, nextHop: nextHop{link: head.Index}, rank: rank{to: to}})
+	}
+	return all
+}
+
+func weigh(head *nl.RtMsg, n nextHop, to netip.Prefix) weight {
+	ofKernel := head.Protocol == unix.RTPROT_KERNEL || head.Table == unix.RT_TABLE_LOCAL
+	isAddress := head.Table == unix.RT_TABLE_LOCAL && to.IsSingleIP() && n.kind != unix.RTN_BROADCAST
+	switch {
+	case head.Protocol == Protocol || head.Protocol == ClusterProtocol:
+		return always
+	case ofKernel && (isAddress || staysOnLink(to)):
+		return byLink
+	case ofKernel:
+		return always
+	case n.kind == unix.RTN_UNICAST && to.IsSingleIP() && !n.router.IsValid() && !n.multipath:
+		return onlyPools
+	}
+	return byRank
 }
 
 // appendRoute reads a route's message, and appends a change for each next hop.
@@ -63,10 +101,7 @@ func appendRoute(all []change, data []byte) []change {
 		addr = netip.IPv6Unspecified()
 	}
 	to := netip.PrefixFrom(addr, int(head.Dst_len))
-	isOurs := head.Protocol == Protocol || head.Protocol == ClusterProtocol
-	if isOurs || head.Protocol == unix.RTPROT_KERNEL || head.Table == unix.RT_TABLE_LOCAL {
-		return append(all, change{rank: rank{to: to}})
-	}
+	source, _ := netip.AddrFromSlice(attributes.Get(unix.RTA_PREFSRC))
 	hops := attributes.Get(unix.RTA_MULTIPATH)
 	add := func(link, details nlio.Attrs) {
 		n := nextHop{family: head.Family, table: head.Table, kind: head.Type, link: link.Uint32()}
@@ -80,7 +115,7 @@ func appendRoute(all []change, data []byte) []change {
 		if !n.isNetwork {
 			r.metric = attributes.Get(unix.RTA_PRIORITY).Uint32()
 		}
-		all = append(all, change{true, n, r})
+		all = append(all, change{weigh(head, n, to), n, r, source})
 	}
 	if hops == nil {
 		add(attributes.Get(unix.RTA_OIF), attributes)
@@ -93,27 +128,52 @@ func appendRoute(all []change, data []byte) []change {
 
 // landmarks are the decisive routes of the host.
 type landmarks struct {
-	widest       map[nextHop][]rank
-	destinations map[netip.Prefix]bool     // the kernel does not report the loss of a route that another replaces
-	networks     map[uint32][]netip.Prefix // by link; merged
+	pools    []netip.Prefix
+	widest   map[nextHop][]rank
+	networks map[uint32][]netip.Prefix // by link; merged
+
+	// The kernel does not report the loss of a route that another replaces, or that goes with its link or its source.
+	destinations map[netip.Prefix]bool // with the sources
+	links        map[uint32]bool
 }
 
-func readLandmarks() landmarks {
-	l := landmarks{map[nextHop][]rank{}, map[netip.Prefix]bool{}, map[uint32][]netip.Prefix{}}
+// watchedPools returns the prefixes of RoutePools and EnsurePoolRule, sorted.
+func (h *Host) watchedPools() (pools []netip.Prefix) {
+	for pool := range h.pools.Range {
+		pools = append(pools, pool.(netip.Prefix))
+	}
+	slices.SortFunc(pools, netip.Prefix.Compare)
+	return pools
+}
+
+func (h *Host) readLandmarks() landmarks {
+	l := landmarks{
+		pools: h.watchedPools(), widest: map[nextHop][]rank{}, networks: map[uint32][]netip.Prefix{},
+		destinations: map[netip.Prefix]bool{}, links: map[uint32]bool{uint32(h.linkLocalIndex()): true},
+	}
 	req := nl.NewNetlinkRequest(unix.RTM_GETROUTE, unix.NLM_F_DUMP)
 	req.AddData(&nl.RtMsg{})
 	var route []change
-	// With fewer landmarks, more changes count. So an error does no harm.
-	_ = nlio.Route.EachReply(req, func(data []byte) {
+	err := nlio.Route.EachReply(req, func(data []byte) {
 		route = appendRoute(route[:0], data)
 		for _, c := range route {
-			if c.ignorable {
+			switch {
+			case c.weight == byRank:
 				l.widest[c.nextHop] = append(l.widest[c.nextHop], c.rank)
-			} else {
+			case c.weight == always || slices.ContainsFunc(l.pools, c.to.Overlaps):
 				l.destinations[c.to] = true
+			default:
+				continue
+			}
+			l.links[c.link] = true
+			if c.source.IsValid() {
+				l.destinations[Single(c.source)] = true
 			}
 		}
 	})
+	if err != nil {
+		return landmarks{}
+	}
 	for n, all := range l.widest {
 		slices.SortFunc(all, rank.compare)
 		l.widest[n] = slices.Clone(all[:min(len(all), n.decisive())])
@@ -130,13 +190,18 @@ func readLandmarks() landmarks {
 	return l
 }
 
-// matters returns false for a route whose arrival or loss changes nothing for mknet.
-func (l landmarks) matters(c change, pools []netip.Prefix) bool {
-	if !c.ignorable || c.to.Bits() <= 1 || l.destinations[c.to] || slices.ContainsFunc(pools, c.to.Overlaps) {
+// matters returns false for a change that has no effect on mknet. Without landmarks, each change matters.
+func (l landmarks) matters(c change) bool {
+	switch {
+	case l.links == nil || c.weight == always || l.destinations[c.to] || slices.ContainsFunc(l.pools, c.to.Overlaps):
 		return true
+	case c.weight == byLink:
+		return l.links[c.link]
+	case c.weight == onlyPools:
+		return false
 	}
 	widest := l.widest[c.nextHop]
-	if len(widest) < c.decisive() || c.compare(widest[len(widest)-1]) < 0 {
+	if c.to.Bits() <= 1 || len(widest) < c.decisive() || c.compare(widest[len(widest)-1]) < 0 {
 		return true
 	}
 	// A network lists the routers of the routes that overlap it. A wider route has put this router there already.

@@ -92,7 +92,8 @@ func TestIgnoredRoutesChangeNothing(t *testing.T) {
 		})
 		netlab.Must(t, err)
 		defer reports.Close()
-		known, before := readLandmarks(), readHost(t, h, f.Family, pool)
+		h.pools.Store(pool, true)
+		known, before := h.readLandmarks(), readHost(t, h, f.Family, pool)
 		var added []*netlink.Route
 		ignored := 0
 		for range 300 {
@@ -116,8 +117,8 @@ func TestIgnoredRoutesChangeNothing(t *testing.T) {
 				return kind == unix.NLMSG_ERROR
 			}))
 			now := readHost(t, h, f.Family, pool)
-			if slices.ContainsFunc(changes, func(c change) bool { return known.matters(c, []netip.Prefix{pool}) }) {
-				known = readLandmarks()
+			if slices.ContainsFunc(changes, known.matters) {
+				known = h.readLandmarks()
 			} else if now != before {
 				t.Fatalf("%+v is ignored, but the host was\n%s\nand is\n%s", changes, before, now)
 			} else if len(changes) > 0 {

@@ -119,12 +119,15 @@ func (n Network) Equal(o Network) bool {
 	return n.Prefix == o.Prefix && n.Link == o.Link && slices.Equal(n.Routers, o.Routers)
 }
 
+func staysOnLink(to netip.Prefix) bool {
+	return to.Addr().IsMulticast() || to.Addr().Is6() && to.Addr().IsLinkLocalUnicast()
+}
+
 // hops returns the ways of forwarded packets, without those to endpoints.
 func (h *Host) hops() (all []hop, err error) {
 	err = fib.Each(netlink.FAMILY_ALL, netlink.Route{Type: unix.RTN_UNICAST}, func(r netlink.Route) {
 		to := ipnet.Prefix(r.Dst) // not valid in ::ffff:0:0/96
-		local := to.Addr().IsMulticast() || to.Addr().Is6() && to.Addr().IsLinkLocalUnicast()
-		if r.Protocol == Protocol || r.Via != nil || !to.IsValid() || local {
+		if r.Protocol == Protocol || r.Via != nil || !to.IsValid() || staysOnLink(to) {
 			return
 		}
 		all = append(all, hop{to, r.LinkIndex, addrOf(r.Gw)})

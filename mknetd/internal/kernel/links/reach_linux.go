@@ -19,11 +19,17 @@ type Reach struct {
 // Reach reads all IPv4 routes, so call it only after Watch reports a change. A dual-stack node
 // is prepared to lose IPv4 at any time, because its endpoints have a family to fall back to.
 func (h *Host) Reach(dualStack bool) (reach Reach, err error) {
-	if r, _ := h.brief().lookup(netip.MustParseAddr("fe80::ffff:ffff:ffff:1")); r != nil { // fails on a kernel without IPv6
-		reach.LinkLocal = r.LinkIndex
-	}
+	reach.LinkLocal = h.linkLocalIndex()
 	reach.MayLackIPv4, err = h.plainIPv4(dualStack)
 	return reach, err
+}
+
+func (h *Host) linkLocalIndex() int {
+	r, _ := h.brief().lookup(netip.MustParseAddr("fe80::ffff:ffff:ffff:1")) // fails on a kernel without IPv6
+	if r == nil {
+		return 0
+	}
+	return r.LinkIndex
 }
 
 // LacksIPv4 returns true if no table has an IPv4 default route, or the halves of one that VPNs use.

@@ -30,6 +30,7 @@ func (h *Host) UplinkIn(f endpoint.Family, name string) (Uplink, error) {
 	var ways []netlink.Link
 	var src netip.Addr
 	if name != "" {
+		h.named.Store(name, true)
 		l, err := nsHandle{route: h.route}.link(name)
 		if err != nil {
 			return Uplink{}, fmt.Errorf("egress: %w", err)

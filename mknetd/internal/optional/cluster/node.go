@@ -150,7 +150,9 @@ func (n *Node) Start(policies *controller.Controller, reach Reach) {
 	n.work.Go(func() { // systemd-networkd deletes our routes when it starts
 		broken := func(err error) { n.log.Warn("subscribe again", "err", err) }
 		usesIPv6 := func() bool { return false }
-		links.New().Watch(ctx, usesIPv6, n.changed.Send, func(endpoint.Generation) {}, broken)
+		host := links.New()
+		host.WatchesAllLinks = true // the tunnel may have no route yet, and the node's address may be on a dummy link
+		host.Watch(ctx, usesIPv6, n.changed.Send, func(endpoint.Generation) {}, broken)
 	})
 }
 
