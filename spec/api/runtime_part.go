@@ -16,8 +16,7 @@ const ListNone = "none"
 // Each statement replaces the last one, so the zero value allows no site, publishes no port, and has no limit.
 type RuntimePart struct {
 	// Mode is ListEnforce, ListAudit, ListLearn or ListNone. If it is empty, the list is enforced, or audited if the
-	// ADD's BasePolicy has egressDefault audit. Only in an ADD, egressDefault allow counts too: it opens all sites to a
-	// list without allowed entries.
+	// ADD's BasePolicy has egressDefault audit.
 	Mode    string   `json:"mode,omitempty"`
 	Entries []string `json:"entries,omitempty"` // one entry in each string; a denial begins with '!'
 	// Published has ports of a child or a micro-VM, as [ADDRESS:][HOSTPORT:]PORT[/udp]. The default address is
