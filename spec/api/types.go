@@ -266,7 +266,7 @@ const CausePodPools = "pod-pools-unusable"
 
 // HealthCause is a reason why mknetd is not ready, or works only in part.
 type HealthCause struct {
-	Code    string        `json:"code"`           // "pool-exhausted", "egress-missing", "store-unwritable", "deferred-dels", "degraded", ...
+	Code    string        `json:"code"`           // such as "pool-exhausted", "egress-missing" or "degraded"
 	Args    endpoint.Args `json:"args,omitempty"` // generation, if it is about one endpoint; pool, if about one pool
 	Message string        `json:"message"`
 	Blocks  bool          `json:"blocks"` // new ADDs fail

@@ -69,7 +69,8 @@ func TestReleaseIsBuiltOnlyAfterTheWholeGate(t *testing.T) {
 }
 
 func TestReleaseRefusesChangedFiles(t *testing.T) {
-	for _, before := range []string{"touch new.go;", "AT=test DO='echo >> .gitignore'", "AT=package DO='touch a; commit'"} {
+	edits := []string{"touch new.go;", "AT=test DO='echo >> .gitignore'", "AT=package DO='touch a; commit'"}
+	for _, before := range edits {
 		out, status := run(t, releaseRepository+before+" scripts/release.sh")
 		if status != 1 || strings.Contains(out, "target dist") || !strings.Contains(out, "differ from the commit") {
 			t.Errorf("%s: status %d, want a refusal\n%s", before, status, out)

@@ -69,7 +69,11 @@ var Table = []Metric{
 	{"mknet_pump_round_trip_max_seconds", Gauge, nil, "Longest round trip in the last reports of the shims.", ""},
 	{"mknet_pump_sessions_total", Counter, nil, "Started sessions between shims and agents.", ""},
 	{"mknet_ready_bool", Gauge, nil, "1 if mknetd would accept the ADD of a child now, else 0.", ""},
-	{"mknet_repairs_total", Counter, []string{"kind", "result"}, "Repairs of kernel objects: ok or failed.", "kind: about 25, result: 2"},
+	{
+		"mknet_repairs_total", Counter,
+		[]string{"kind", "result"},
+		"Repairs of kernel objects: ok or failed.", "kind: about 25, result: 2",
+	},
 	{"mknet_resolver_endpoints", Gauge, nil, "Endpoints that need the DNS proxy.", ""},
 	{"mknet_resolver_queries_total", Counter, []string{"result"}, "DNS queries in the DNS proxy: answered (also by a server's NXDOMAIN), denied, failed (an error reply), unanswered (no server replied), invalid, or dropped (too many waited). Queries beyond names.rate do not reach it.", "6"},
 	{"mknet_resolver_query_duration_seconds", Histogram, nil, "Time from a query to its reply.", ""},

@@ -70,7 +70,10 @@ func TestRouteReadsAnOwnPolicyAsTheCommandDoes(t *testing.T) {
 func TestConfigCheckWarns(t *testing.T) {
 	n := node.Prepare(t, "resolver.nameservers: [192.0.2.53, 127.0.0.53]", "flows.file: /run", "egress: typo0")
 	said, err := exec.Command(n.Daemon, "config", "check", n.Config, "--policy-dir", n.Config, "--socket", "/run/"+strings.Repeat("s", 100)).CombinedOutput()
-	for _, want := range []string{"127.0.0.53 is a loopback address", "is not a directory", "not a regular file", "typo0", "too long for the DNS proxy", "is valid"} {
+	for _, want := range []string{
+		"127.0.0.53 is a loopback address", "is not a directory", "not a regular file",
+		"typo0", "too long for the DNS proxy", "is valid",
+	} {
 		if err != nil || !strings.Contains(string(said), want) || strings.Contains(string(said), "192.0.2.53") {
 			t.Errorf("got %v, %s; want %q", err, said, want)
 		}

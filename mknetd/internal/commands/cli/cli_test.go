@@ -69,7 +69,9 @@ func (d *fakeDaemon) List(_ context.Context, f specapi.Filter) ([]endpoint.Endpo
 	return slices.DeleteFunc(slices.Clone(d.endpoints), func(ep endpoint.Endpoint) bool { return !f.Match(ep) }), nil
 }
 
-func (d *fakeDaemon) Warnings(endpoint.Endpoint, lists.List) []string { return nil }
+func (d *fakeDaemon) ListWarnings(endpoint.Endpoint, lists.List) specapi.PolicyChange {
+	return specapi.PolicyChange{}
+}
 
 func (d *fakeDaemon) Health(context.Context) specapi.Health { return specapi.Health{Ready: true} }
 

@@ -52,7 +52,8 @@ func TestNodeToPod(t *testing.T) {
 	if got[Stack].Packets < 6 || got[Delivered].Packets < 6 || got[Peer].Packets+got[Redirect].Packets != 0 {
 		t.Errorf("%v, want 6 packets through the stack in each direction", got)
 	}
-	netlab.Run(t, "iptables", "-t", "nat", "-A", "POSTROUTING", "-s", "10.9.0.0/24", "-o", netlab.UplinkName, "-j", "MASQUERADE")
+	netlab.Run(t, "iptables", "-t", "nat", "-A", "POSTROUTING", "-s", "10.9.0.0/24", "-o", netlab.UplinkName,
+		"-j", "MASQUERADE")
 	defer netlab.Run(t, "iptables", "-t", "nat", "-F", "POSTROUTING")
 	a.mustPing(t, netip.MustParseAddr(netlab.InternetAddr))
 }
@@ -70,8 +71,10 @@ func TestTranslatedFlows(t *testing.T) {
 	defer netlab.Run(t, "iptables", "-t", "nat", "-F", "PREROUTING")
 	for _, proto := range []string{"tcp", "udp"} {
 		for _, to := range []netip.Addr{host, service} {
-			netlab.Run(t, "iptables", "-t", "nat", "-A", "PREROUTING", "-d", to.String(), "-p", proto, "--dport", "8080", "-j", "DNAT", "--to-destination", b.Address.String()+":80")
-			netlab.Run(t, "iptables", "-t", "nat", "-A", "PREROUTING", "-d", to.String(), "-p", proto, "--dport", "8081", "-j", "DNAT", "--to-destination", b.Address.String()+":81")
+			netlab.Run(t, "iptables", "-t", "nat", "-A", "PREROUTING", "-d", to.String(), "-p", proto,
+				"--dport", "8080", "-j", "DNAT", "--to-destination", b.Address.String()+":80")
+			netlab.Run(t, "iptables", "-t", "nat", "-A", "PREROUTING", "-d", to.String(), "-p", proto,
+				"--dport", "8081", "-j", "DNAT", "--to-destination", b.Address.String()+":81")
 		}
 	}
 	for _, to := range []netip.Addr{host, service} {
@@ -118,8 +121,10 @@ func TestHairpin(t *testing.T) {
 	a := startPod(t, d, 10, 1500)
 	a.serve(t, 80)
 	host := netip.MustParseAddr(netlab.HostAddr)
-	netlab.Run(t, "iptables", "-t", "nat", "-A", "PREROUTING", "-d", netlab.HostAddr, "-p", "tcp", "--dport", "8080", "-j", "DNAT", "--to-destination", a.Address.String()+":80")
-	netlab.Run(t, "iptables", "-t", "nat", "-A", "POSTROUTING", "-s", a.Address.String(), "-d", a.Address.String(), "-j", "MASQUERADE")
+	netlab.Run(t, "iptables", "-t", "nat", "-A", "PREROUTING", "-d", netlab.HostAddr, "-p", "tcp",
+		"--dport", "8080", "-j", "DNAT", "--to-destination", a.Address.String()+":80")
+	netlab.Run(t, "iptables", "-t", "nat", "-A", "POSTROUTING", "-s", a.Address.String(),
+		"-d", a.Address.String(), "-j", "MASQUERADE")
 	defer netlab.Run(t, "iptables", "-t", "nat", "-F")
 	got := a.grew(t, func() { a.mustPing(t, a.Address) })
 	if got[Stack].Packets+got[Delivered].Packets+got[Peer].Packets != 0 {
@@ -163,7 +168,10 @@ func TestFragmentsOutOfOrder(t *testing.T) {
 	defer u.Close()
 	datagram := udp(1000, 80, make([]byte, 2392)...)
 	part := func(from, to int, more uint16) []byte {
-		return a.frame(ipv4{dst: b.Address, proto: unix.IPPROTO_UDP, id: 7, frag: more | uint16(from/8), payload: datagram[from:to]})
+		return a.frame(ipv4{
+			dst: b.Address, proto: unix.IPPROTO_UDP, id: 7, frag: more | uint16(from/8),
+			payload: datagram[from:to],
+		})
 	}
 	for _, f := range [][]byte{part(800, 1600, 0x2000), part(0, 800, 0x2000), part(1600, 2400, 0)} {
 		a.inject(t, f)
@@ -262,10 +270,16 @@ func TestFramesOfTheWire(t *testing.T) {
 			a.inject(t, slices.Concat(f[:12], []byte{0x81, 0, 0, 5}, f[12:]))
 		}, DropVLAN},
 		{"non-linear", func() {
-			a.injectNonLinear(t, a.frame(ipv4{dst: b.Address, proto: unix.IPPROTO_UDP, payload: udp(1000, 80, make([]byte, 6000)...)}))
+			a.injectNonLinear(t, a.frame(ipv4{
+				dst: b.Address, proto: unix.IPPROTO_UDP,
+				payload: udp(1000, 80, make([]byte, 6000)...),
+			}))
 		}, Peer},
 		{"non-linear with a foreign source", func() {
-			a.injectNonLinear(t, a.frame(ipv4{src: b.Address, dst: b.Address, proto: unix.IPPROTO_UDP, payload: udp(1000, 80, make([]byte, 6000)...)}))
+			a.injectNonLinear(t, a.frame(ipv4{
+				src: b.Address, dst: b.Address, proto: unix.IPPROTO_UDP,
+				payload: udp(1000, 80, make([]byte, 6000)...),
+			}))
 		}, DropAddress},
 	} {
 		got := a.grew(t, func() {

@@ -199,7 +199,8 @@ func TestTCPOverASmallerHop(t *testing.T) {
 	server.ns.Run(t, "ip", "route", "add", "default", "via", near)
 	server.serve(t, 80)
 	a := startPod(t, d, 10, 1500)
-	netlab.Run(t, "iptables", "-t", "nat", "-A", "POSTROUTING", "-s", a.Address.String(), "-o", netlab.UplinkName, "-j", "MASQUERADE")
+	netlab.Run(t, "iptables", "-t", "nat", "-A", "POSTROUTING", "-s", a.Address.String(), "-o", netlab.UplinkName,
+		"-j", "MASQUERADE")
 	defer netlab.Run(t, "iptables", "-t", "nat", "-F")
 	l := enforced(t, d, a)
 	l.apply(documents(t, clientOnly))
@@ -213,7 +214,9 @@ func TestTCPOverASmallerHop(t *testing.T) {
 	// An ICMP error about an unknown flow does not affect the pod.
 	before := l.reasons(nil)
 	quoted := ipv4{src: a.Address, dst: server.Address, proto: protoTCP, payload: segment(9, 9, ackFlag, 1, 1, 9, 0)}
-	if l.run(policy.Ingress, 0, frame{ip: &ipv4{src: netip.MustParseAddr(near), dst: a.Address, proto: protoICMP, payload: icmp(3, 4, 600, quoted.bytes()...)}}, skb{Ingress: 1}) != retDrop { // not from the node itself
+	tooBig := ipv4{src: netip.MustParseAddr(near), dst: a.Address, proto: protoICMP}
+	tooBig.payload = icmp(3, 4, 600, quoted.bytes()...)
+	if l.run(policy.Ingress, 0, frame{ip: &tooBig}, skb{Ingress: 1}) != retDrop { // not from the node itself
 		t.Error("an error that quotes an unknown flow passes")
 	}
 	if got := l.reasons(before)[policy.GroupDrop]; got != 1 {

@@ -320,7 +320,8 @@ func TestAnotherBuildBefore(t *testing.T) {
 	a, b := startPod(t, d, 10, 1500), startPod(t, d, 20, 1500)
 	a.mustPing(t, b.Address)
 	counted := a.counters(t)
-	if err := os.Rename(filepath.Join(d.cfg.Dir, buildMark+bpf.Build()), filepath.Join(d.cfg.Dir, buildMark+"other")); err != nil {
+	mark := filepath.Join(d.cfg.Dir, buildMark)
+	if err := os.Rename(mark+bpf.Build(), mark+"other"); err != nil {
 		t.Fatal(err)
 	}
 	next := again(t, d, a.Endpoint, b.Endpoint)
