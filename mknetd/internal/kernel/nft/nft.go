@@ -62,11 +62,15 @@ type Chain struct {
 }
 
 // dial returns a connection and its socket. Close the socket.
-func dial() (c *nftables.Conn, socket *netlink.Conn, err error) {
+func dial() (*nftables.Conn, *netlink.Conn, error) { return dialUntil(time.Now().Add(AnswerTime)) }
+
+// dialUntil limits only the sends. The kernel answers during a send, and the library reads only what has arrived. After
+// a deadline for reading it would try for ever (google/nftables v0.4.0: receiveSeq).
+func dialUntil(deadline time.Time) (c *nftables.Conn, socket *netlink.Conn, err error) {
 	c, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(func(s *netlink.Conn) error {
 		socket = s
 		// A transaction is one datagram, and the kernel answers each of its messages before we can read one.
-		return errors.Join(s.SetWriteBuffer(4<<20), s.SetReadBuffer(4<<20), s.SetDeadline(time.Now().Add(AnswerTime)))
+		return errors.Join(s.SetWriteBuffer(4<<20), s.SetReadBuffer(4<<20), s.SetWriteDeadline(deadline))
 	}))
 	return c, socket, err
 }
@@ -78,14 +82,13 @@ func (t Table) Make() (*netlink.Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("make table %s: %w", t.Name, err)
 	}
-	transaction := transactionOn(socket)
 	if t.Flags&Owned != 0 {
 		err = t.own(socket)
 	} else {
-		err = t.empty(c, transaction)
+		err = t.empty(c)
 	}
 	if err == nil {
-		err = t.fill(transaction)
+		err = t.fill(c)
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("make table %s: %w", t.Name, err), socket.Close())
@@ -95,8 +98,8 @@ func (t Table) Make() (*netlink.Conn, error) {
 
 // empty begins a transaction with a table that has no rules. Chains stay if they can: a
 // packet may miss both a new chain and the one that it replaces.
-func (t Table) empty(reader, c *nftables.Conn) error {
-	chains, err := reader.ListChainsOfTableFamily(t.table().Family)
+func (t Table) empty(c *nftables.Conn) error {
+	chains, err := c.ListChainsOfTableFamily(t.table().Family)
 	if err != nil {
 		return err
 	}
@@ -182,8 +185,11 @@ func commit(socket *netlink.Conn, requests ...*nl.NetlinkRequest) error {
 	if _, err := socket.SendMessages(append(batch, edge(unix.NFNL_MSG_BATCH_END))); err != nil {
 		return err
 	}
+	if err := socket.SetReadDeadline(time.Now().Add(AnswerTime)); err != nil {
+		return err
+	}
 	_, err := socket.Receive()
-	return err
+	return errors.Join(err, socket.SetReadDeadline(time.Time{}))
 }
 
 // Remove removes the table and reports whether there was one.
