@@ -212,3 +212,44 @@ func TestPodPathChoosesTheWay(t *testing.T) {
 		})
 	}
 }
+
+// A connection to a Service has the same addresses and ports as an earlier direct one. Its replies need the host's NAT.
+func TestTranslatedConnectionSurvivesChangesOfPodPath(t *testing.T) {
+	const service = "203.0.113.81"
+	p := newPodPair(t, "podPath: direct")
+	restartWith := func(path string) {
+		p.Stop(t)
+		netlab.Run(t, "sed", "-i", "s/^podPath.*/podPath: "+path+"/", p.Config)
+		p.Start(t)
+	}
+	var listener net.Listener
+	var err error
+	p.db.Do(t, func() { listener, err = net.Listen("tcp4", ":80") })
+	netlab.Must(t, err)
+	defer listener.Close()
+	connect := func(to string) (client, server net.Conn) {
+		dialer := net.Dialer{LocalAddr: &net.TCPAddr{Port: 4000}, Timeout: node.Patience}
+		p.web.Do(t, func() { client, err = dialer.Dial("tcp4", netlab.At(to, 80)) })
+		netlab.Must(t, err)
+		netlab.Must(t, client.(*net.TCPConn).SetLinger(0)) // Close then frees the port at once
+		server, err = listener.Accept()
+		netlab.Must(t, err)
+		return client, server
+	}
+	client, server := connect(p.address[netlab.IPv4][1])
+	netlab.Must(t, errors.Join(client.Close(), server.Close()))
+
+	restartWith("host")
+	p.sh(t, netlab.IPv4, "IPTABLES -t nat -A PREROUTING -d "+service+" -j DNAT --to $DB")
+	defer p.sh(t, netlab.IPv4, "IPTABLES -t nat -D PREROUTING -d "+service+" -j DNAT --to $DB")
+	client, server = connect(service)
+	defer client.Close()
+	defer server.Close()
+
+	restartWith("direct")
+	_, err = server.Write([]byte("x"))
+	netlab.Must(t, errors.Join(err, client.SetReadDeadline(time.Now().Add(node.Patience))))
+	if _, err := client.Read(make([]byte, 1)); err != nil {
+		t.Errorf("the reply is lost: %v", err)
+	}
+}

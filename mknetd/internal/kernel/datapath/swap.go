@@ -1,6 +1,7 @@
 package datapath
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -37,7 +38,30 @@ func (d *Datapath) swap() error {
 		return fmt.Errorf("swap the programs of links: %w", err)
 	}
 	d.placed = six
+	if err := d.forgetDirectFlows(); err != nil {
+		d.cfg.Log.Warn("cannot empty the map flows", "err", err)
+	}
 	return nil
+}
+
+// forgetDirectFlows empties the map that podPath direct has left. No SYN replaces an entry now, so after the next
+// change of podPath a translated connection with the same ports would bypass the host's NAT.
+func (d *Datapath) forgetDirectFlows() error {
+	flows := d.pins.Held("flows")
+	if !d.cfg.StackOnly || flows == nil {
+		return nil
+	}
+	var keys []bpf.ProgramFlowKey
+	var key bpf.ProgramFlowKey
+	all := flows.Iterate()
+	for all.Next(&key, new(bpf.ProgramFlow)) {
+		keys = append(keys, key)
+	}
+	err := all.Err()
+	for _, key := range keys {
+		err = cmp.Or(err, remove(flows, key))
+	}
+	return err
 }
 
 func (d *Datapath) swapInStack(six *load6) error {
