@@ -125,5 +125,16 @@ func TestShortPathSkipsNoGuard(t *testing.T) {
 			netlab.MustPing(t, strict.Namespace, f.Internet)
 			iptables("-t " + fmt.Sprintf(rule, "-D "+match))
 		}
+
+		// Of two NAT chains with one priority, the newer runs first.
+		ip := f.Pick("ip", "ip6")
+		netlab.Run(t, "nft", fmt.Sprintf("table %[1]s own { chain first { type nat hook prerouting priority -199; "+
+			"%[1]s daddr %s meta l4proto { tcp, udp } dnat to %s; }; }",
+			ip, f.Say(metadata), netlab.At(f.Internet, 7000)))
+		datagrams.add(t, f, "strict pod", strict.Namespace, []string{f.Say(metadata)})
+		datagrams.send("with the first DNAT")
+		netlab.ServeTCP(t, n.Internet, netlab.At(f.Internet, 7000))
+		netlab.MustConnect(t, strict.Namespace, netlab.At(f.Say(metadata), 53))
+		netlab.Run(t, "nft", "delete table "+ip+" own")
 	}
 }

@@ -12,10 +12,14 @@ import (
 	"mknet/tests/lab/node"
 )
 
+func endpointsPin(n *node.Node) string {
+	sum := sha256.Sum256([]byte(n.Dir + "/state"))
+	return "/sys/fs/bpf/mknet-" + hex.EncodeToString(sum[:4]) + "/maps/endpoints"
+}
+
 // breakDataPath puts a directory in the place of a map's pin, and returns its path.
 func breakDataPath(t *testing.T, n *node.Node) string {
-	sum := sha256.Sum256([]byte(n.Dir + "/state"))
-	wrong := "/sys/fs/bpf/mknet-" + hex.EncodeToString(sum[:4]) + "/maps/endpoints"
+	wrong := endpointsPin(n)
 	netlab.Must(t, os.MkdirAll(wrong, 0o700))
 	return wrong
 }
@@ -95,4 +99,18 @@ func TestDataPathIsOpenedLater(t *testing.T) {
 	netlab.MustPing(t, one, b.Address.String())
 	n.AwaitRepair(t)
 	n.DoctorSilent(t)
+}
+
+// The table of the earlier mknetd stays in the kernel, but its maps do not know the new pod.
+func TestPodWithoutDataPathGetsNAT(t *testing.T) {
+	n := node.New(t, node.PodPools, "auditInterval: 10h", "ebpf: optional")
+	n.AddPod(t, "before", netlab.New(t))
+	n.Stop(t)
+	netlab.Must(t, os.Remove(endpointsPin(n)))
+	wrong := breakDataPath(t, n)
+	defer os.Remove(wrong)
+	n.Start(t)
+	ns := netlab.New(t)
+	n.AddPod(t, "after", ns)
+	netlab.MustPing(t, ns, netlab.InternetAddr)
 }

@@ -75,6 +75,8 @@ var (
 		expr.CtKeySTATUS:    {"ct status", oneOf(map[uint32]string{1 << 5: "dnat"})},
 		expr.CtKeyDIRECTION: {"ct direction", oneOf(map[uint32]string{0: "original", 1: "reply"})},
 		expr.CtKeyDST:       {"ct original daddr", addressText},
+		expr.CtKeyDSTIP:     {"ct original ip daddr", addressText},
+		expr.CtKeyDSTIP6:    {"ct original ip6 daddr", addressText},
 		expr.CtKeyPROTODST:  {"ct original dport", bigEndian},
 		expr.CtKeyZONE:      {"ct zone", oneOf(nil)},
 	}
