@@ -16,9 +16,7 @@ import (
 )
 
 // inIPTables reports whether a rule is in one of the tables that iptables uses.
-func inIPTables(h hop) bool {
-	return h.Family != "inet" && slices.Contains([]string{"raw", "mangle", "nat", "filter", "security"}, h.Table)
-}
+func inIPTables(h hop) bool { return nft.OfIPTables(h.Family, h.Table) }
 
 // listChain returns the rules of a chain by their handles, as `iptables -S` prints them. It returns nil if iptables
 // cannot print the chain, as with most rules that nft has written.

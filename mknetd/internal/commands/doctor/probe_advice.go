@@ -14,6 +14,7 @@ import (
 	"mknet/internal/text/cure"
 	"mknet/internal/text/lazyre"
 	"mknet/internal/text/quote"
+	"mknet/mknetd/internal/kernel/nft"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -63,9 +64,7 @@ func (n *Input) lossAdvice(losses []api.Loss, affected []endpoint.Endpoint) stri
 // nftName matches the names that nft reads as one word. It joins its arguments, so a shell's quotes do not help.
 var nftName = lazyre.New(`^[A-Za-z_.][\w./-]*$`)
 
-func isOfIPTables(r api.DroppingRule) bool {
-	return r.Family != "inet" && slices.Contains([]string{"raw", "mangle", "nat", "filter", "security"}, r.Table)
-}
+func isOfIPTables(r api.DroppingRule) bool { return nft.OfIPTables(r.Family, r.Table) }
 
 // acceptAdvice returns the advice with a command that lets the packets pass, or "" if each would open too much.
 // ofPool says that the rule cuts off whole pools, and not only one endpoint or peer.

@@ -24,6 +24,11 @@ type Outline struct {
 	Statement   string // a statement of nftables, by the name of iptables' target: DNAT, REDIRECT, TPROXY or TTL
 }
 
+// OfIPTables reports whether iptables uses a table. family is the name in nft, such as ip6.
+func OfIPTables(family, table string) bool {
+	return family != "inet" && slices.Contains([]string{"raw", "mangle", "nat", "filter", "security"}, table)
+}
+
 // Outlines describes the rules of a chain, in order. A missing chain has none. Unlike
 // iptables and google/nftables, it does not fail at an expression that it does not know.
 func Outlines(c *nlio.Conn, f endpoint.Family, table, chain string) ([]Outline, error) {
