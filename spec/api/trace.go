@@ -82,7 +82,7 @@ type TraceStation struct {
 	Program string          `json:"program,omitempty"` // the eBPF program, or the program that lists the rule
 	Reason  endpoint.Reason `json:"reason,omitempty"`
 
-	// These fields describe a firewall rule.
+	// These fields describe a firewall rule. A route has only Rule, which names a foreign routing rule or route.
 	Family string `json:"family,omitempty"` // ip, ip6 or inet
 	Table  string `json:"table,omitempty"`
 	Chain  string `json:"chain,omitempty"`

@@ -13,6 +13,7 @@ import (
 
 // reply completes and orders the hops, and gives the verdict.
 func (w *way) reply() api.TraceReply {
+	w.blameLocalRoute()
 	w.blameRouting(false)
 	w.blameRouting(true)
 	for i, h := range w.hops {

@@ -36,19 +36,23 @@ const removeTables = `for table in "ip site" "ip6 mknet-site" "inet mknet" "inet
 // apply adds the rule until the test ends, and returns the command that deletes a rule of iptables or ip.
 func (c blamed) apply(t *testing.T) (undo string) {
 	netlab.Shell(t, c.make)
-	undo = strings.NewReplacer(" -I ", " -D ", "rule add", "rule del").Replace(c.make)
-	t.Cleanup(func() { netlab.Shell(t, undo+" || true; "+removeTables) })
+	undo = strings.NewReplacer(" -I ", " -D ", "rule add", "rule del", "route add", "route del").Replace(c.make)
+	t.Cleanup(func() { netlab.Shell(t, "set +e; "+undo+"; set -e; "+removeTables) })
 	return undo
 }
 
-// wantBlame waits for doctor's one finding, pastes its command, and returns the finding's arguments.
 func (c blamed) wantBlame(t *testing.T, n *node.Node, reason string) map[string]string {
+	return c.wantFinding(t, n, probeChecks, reason)
+}
+
+// wantFinding waits for doctor's one finding, pastes its command, and returns the finding's arguments.
+func (c blamed) wantFinding(t *testing.T, n *node.Node, checks, reason string) map[string]string {
 	var found []struct {
 		Reason, What, Do string
 		Args             map[string]string
 	}
 	netlab.Eventually(t, node.Patience/3, func() error {
-		out, _ := netlab.Try(n.Daemon, "doctor", "--config", n.Config, "-o", "json", "--check", probeChecks)
+		out, _ := netlab.Try(n.Daemon, "doctor", "--config", n.Config, "-o", "json", "--check", checks)
 		if json.Unmarshal([]byte(out), &found) != nil || len(found) == 0 {
 			return errors.New("doctor finds nothing: " + out)
 		}
@@ -100,7 +104,7 @@ func TestDoctorAndTraceBlameTheCause(t *testing.T) {
 				args := c.wantBlame(t, n, reason)
 				said := n.Command("trace", "child", server)
 				answer, _, _ := strings.Cut(said, "\n")
-				if strings.HasPrefix(answer, "yes") || !strings.Contains(answer, strings.TrimPrefix(c.words, "route: ")) {
+				if strings.HasPrefix(answer, "yes") || !strings.Contains(answer, c.words) {
 					t.Errorf("trace must name %q in its first line:\n%s", c.words, said)
 				}
 				stop()
@@ -127,11 +131,42 @@ func TestDoctorAndTraceBlameTheCause(t *testing.T) {
 		{"TTL of replies", v4, "iptables -t mangle -I PREROUTING -i up0 -j TTL --ttl-set 2", "2 (ttl)", "-j TTL"},
 	})
 	run("no-route-back", []blamed{
-		{"blackhole", v4, "ip rule add pref 50 to 172.30.0.0/16 blackhole", "has no route back", "blackhole"},
+		{"blackhole", v4, "ip rule add pref 50 to 172.30.0.0/16 blackhole", "routing rule 50 (blackhole)", "blackhole"},
 	})
 	run("no-route", []blamed{
-		{"unreachable", v6, "ip -6 rule add pref 50 to " + v6.Internet + " unreachable", "route: the kernel", "unreachable"},
+		{"unreachable", v6, "ip -6 rule add pref 50 to " + v6.Internet + " unreachable", "50 (unreachable)", "unreachable"},
+		{"one port", v4, "ip rule add pref 51 ipproto tcp dport 8080 prohibit", "rule 51 (prohibit)", "dport 8080"},
+		{"replies", v4, "ip rule add pref 52 iif up0 blackhole", "routing rule 52 (blackhole)", "iif up0"},
+		{
+			"a kill switch behind rules that do not apply", v4,
+			`ip route add blackhole default table 78; ip route add throw default table 79; ip rule add pref 200 l3mdev
+			ip rule add pref 201 fwmark 2/2 prohibit; ip rule add pref 202 lookup 79; ip rule add pref 204 unreachable
+			ip rule add pref 205 not iif lo lookup 78; ip rule add pref 206 lookup main; ip rule add pref 203 goto 205`,
+			"route blackhole default table 78, by routing rule 205", "lookup 78",
+		},
 	})
+	t.Run("tproxy without a listener", func(t *testing.T) {
+		netlab.Shell(t, nftRule("inet site", "filter", "prerouting", port+"meta mark set 1 tproxy ip to :9"))
+		defer netlab.Shell(t, removeTables)
+		const local = "ip rule add pref 60 fwmark 1 lookup 100; ip route add local default dev lo table 100"
+		c := blamed{"", v4, local, "route local default dev lo table 100, by routing rule 60", "fwmark 0x1"}
+		undo := c.apply(t)
+		stop := node.KeepTrying(t, child.Namespace, servers[v4])
+		c.wantBlame(t, n, "diverted")
+		netlab.Contains(t, n.Command("trace", "child", servers[v4]), c.words)
+		stop()
+		netlab.Shell(t, undo)
+		netlab.MustConnect(t, child.Namespace, servers[v4])
+	})
+	for _, c := range []blamed{
+		{"rule", v4, "ip rule add pref 50 to " + child.Addr() + " blackhole", "routing rule 50 (blackhole)", "50:"},
+		{"route", v6, "ip -6 route add prohibit " + child.AddrIn(v6) + " metric 1", "route prohibit", "prohibit"},
+	} {
+		t.Run("a "+c.name+" hides the route of one endpoint", func(t *testing.T) {
+			c.apply(t)
+			c.wantFinding(t, n, "objects", "hidden-route")
+		})
+	}
 
 	t.Run("a TTL that is high enough", func(t *testing.T) {
 		netlab.Shell(t, nftRule("ip site", "filter", "forward", "ip ttl set 2"))

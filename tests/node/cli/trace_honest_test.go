@@ -43,7 +43,9 @@ func traceDoesNotGuess(t *testing.T, n *node.Node, f netlab.Family) {
 		make, undo string
 	}{
 		{
-			traced{"the host has no route", []string{web, far}, 1, []string{"DROPPED: the kernel has no route to " + far, "iif " + pod.HostLink}},
+			traced{"the host has no route", []string{web, far}, 1, []string{
+				"DROPPED: the kernel has no route to " + far, "route unreachable " + far,
+			}},
 			nil, "ip route add unreachable " + far, "ip route del unreachable " + far,
 		},
 		{

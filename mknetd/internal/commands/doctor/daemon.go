@@ -192,8 +192,8 @@ func checkObjects(_ context.Context, n *Input) []Finding {
 			f.What = fmt.Sprintf("%s %s: %s", c.kind, more(first.Object, count), first.Problem)
 		}
 		if c.hidden {
-			f.Do = "remove the foreign route or address, or make the container again. To see it: " +
-				inspect + " table all"
+			f.Do = "remove the foreign route, address or routing rule, or make the container again. To see it: " +
+				cure.AsRoot(first.Inspect+" table all", "ip rule", "ip -6 rule")
 		}
 		f.What += n.degradedAmong(groups[c])
 		found = append(found, f)

@@ -3,6 +3,7 @@ package doctor
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"mknet/internal/text/cure"
@@ -111,7 +112,7 @@ func causeOf(l api.Loss) string {
 		return firewalldTable
 	case l.Rule != nil:
 		return fmt.Sprintln(l.Rule.Family, l.Rule.Table, l.Rule.Chain, l.Rule.Handle)
-	case l.Hop != nil: // a route has only its kind
+	case l.Hop != nil:
 		return fmt.Sprintln(l.Hop.Kind, l.Hop.Family, l.Hop.Table, l.Hop.Chain, l.Hop.Rule)
 	}
 	return fmt.Sprint(l.Step, l.Denied)
@@ -133,8 +134,9 @@ func (n *Input) lossFinding(losses []api.Loss) Finding {
 		name = nameAffected(affected, "")
 	}
 	args := endpoint.Args{"step": string(first.Step)}
-	if h := first.Hop; h != nil && h.Table != "" {
+	if h := first.Hop; h != nil {
 		args["family"], args["table"], args["chain"], args["rule"] = h.Family, h.Table, h.Chain, h.Rule
+		maps.DeleteFunc(args, func(_, value string) bool { return value == "" })
 	}
 	return Finding{
 		Reason: first.Reason,

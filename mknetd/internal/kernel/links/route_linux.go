@@ -172,6 +172,12 @@ func checkRoute(o *Object, s nsHandle, link netlink.Link) ([]problem, error) {
 	if err != nil {
 		return nil, err
 	}
+	if have == nil && s.ns == nil { // a blackhole fails the lookup too
+		d := FindDetour(RouteQuery{To: netip.AddrPortFrom(o.Prefix.Addr(), 0), Link: "lo"})
+		if d.Rejects() && d.HidesEndpoint {
+			return []problem{{endpoint.HiddenRoute, "hidden by a foreign " + d.Name}}, nil
+		}
+	}
 	want := o.message(link)
 	switch {
 	case have == nil:
