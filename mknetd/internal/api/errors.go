@@ -35,8 +35,13 @@ func toError(err error) (int, *api.Error) {
 	is := func(target error) bool { return errors.Is(err, target) }
 	switch {
 	case errors.As(err, &known):
-		e = &api.Error{Code: known.Code, Message: known.Message, Retryable: known.Retryable}
-		e.WithReason(known.Reason, known.Args)
+		e = &api.Error{
+			Code:      known.Code,
+			Message:   known.Message,
+			Retryable: known.Retryable,
+			Reason:    known.Reason,
+			Args:      known.Args,
+		}
 		for _, d := range known.Details {
 			e.Details = append(e.Details, quote.Joined(d))
 		}
