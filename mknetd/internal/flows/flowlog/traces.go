@@ -97,7 +97,8 @@ func (l *endpointLog) withoutTracedNames(r *flowring.Record, others []string) []
 		return others
 	}
 	others = slices.DeleteFunc(others, func(name string) bool { return slices.Contains(l.tracedNames, name) })
-	if r.Hello != 0 || !slices.Contains(l.tracedNames, string(r.Name)) {
+	isWorkloadsName := r.Hello != 0 || r.Proxied // it is from a ClientHello or a request
+	if isWorkloadsName || !slices.Contains(l.tracedNames, string(r.Name)) {
 		return others
 	}
 	if len(others) == 0 { // the workload has connected by the address
