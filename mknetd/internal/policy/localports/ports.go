@@ -68,7 +68,7 @@ func (s Set) Minus(gone Set) (Set, error) {
 	absent := gone.Without(s).Text()
 	switch {
 	case !IsEmpty(absent) && s.Auto && !gone.Auto:
-		return s, fmt.Errorf("%s is not in the list. If the published port auto has opened it, revoke that", Words(absent))
+		return s, fmt.Errorf("%s is not in the list. If -p auto has opened it, revoke that", Words(absent))
 	case !IsEmpty(absent):
 		return s, fmt.Errorf("%s is not open", Words(absent))
 	}
