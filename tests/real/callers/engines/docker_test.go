@@ -47,28 +47,43 @@ networks:
 	h.wantNothingLeft(t)
 }
 
-// wantNoQueryLeaves asks the relay and dockerd's own server for random names.
+// wantNoQueryLeaves asks the relay for random names, and wants the port of dockerd's own server closed.
 func (h *host) wantNoQueryLeaves(t *testing.T, container string) {
 	t.Helper()
 	ns := h.namespaceOf(t, container)
 	defer ns.Remove(t)
 	for _, network := range []string{"udp", "tcp"} {
 		ofDockerd := strings.Fields(ns.Run(t, "ss", "-Hln", "--"+network, "src", "127.0.0.11"))[3]
-		for _, server := range []string{"127.0.0.11:53", ofDockerd} {
-			var conn net.Conn
-			netlab.Must(t, ns.Enter(func() (err error) { conn, err = net.Dial(network, server); return err }))
-			defer conn.Close()
-			netlab.Must(t, conn.SetDeadline(time.Now().Add(node.Patience)))
-			for _, kind := range []dns.Type{dns.TypeA, dns.TypeAAAA, dns.TypeTXT, dns.TypeMX, dns.TypeSRV, dns.TypePTR, dns.TypeALL} {
-				for _, suffix := range []string{"", ".example.net", ".in-addr.arpa"} {
-					name := strings.ToLower(rand.Text()) + suffix
-					if _, err := netlab.AskDNS(conn, netlab.DNSQuery(name, kind)); err != nil || h.asked(name) {
-						t.Fatalf("%s asks %s/%s for %s %s: has left the host: %t, error: %v", container, server, network, kind, name, h.asked(name), err)
-					}
+		if ns.Enter(func() error { return sendTo(network, ofDockerd) }) == nil {
+			t.Errorf("%s reaches dockerd at %s/%s", container, ofDockerd, network)
+		}
+
+		var conn net.Conn
+		netlab.Must(t, ns.Enter(func() (err error) { conn, err = net.Dial(network, "127.0.0.11:53"); return err }))
+		defer conn.Close()
+		netlab.Must(t, conn.SetDeadline(time.Now().Add(node.Patience)))
+		kinds := []dns.Type{dns.TypeA, dns.TypeAAAA, dns.TypeTXT, dns.TypeMX, dns.TypeSRV, dns.TypePTR, dns.TypeALL}
+		for _, kind := range kinds {
+			for _, suffix := range []string{"", ".example.net", ".in-addr.arpa"} {
+				name := strings.ToLower(rand.Text()) + suffix
+				if _, err := netlab.AskDNS(conn, netlab.DNSQuery(name, kind)); err != nil || h.asked(name) {
+					t.Fatalf("%s asks by %s for %s %s: has left the host: %t, error: %v",
+						container, network, kind, name, h.asked(name), err)
 				}
 			}
 		}
 	}
+}
+
+// sendTo fails if a rule drops the packet. On loopback, a handshake that passes ends within its system call.
+func sendTo(network, server string) error {
+	conn, err := net.DialTimeout(network, server, time.Second)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	_, err = conn.Write([]byte("any datagram"))
+	return err
 }
 
 // No document promises that dockerd keeps the queries of a container without a gateway.
