@@ -21,16 +21,15 @@ type cost struct {
 
 type costs []cost
 
-// add notes the CPU time, if the event is netlab's line with it.
-func (c *costs) add(e event) {
-	found := cost{pkg: strings.TrimPrefix(e.Package, "mknet/")}
-	if _, err := fmt.Sscanf(e.Output, suite.CPUFormat, &found.test, &found.seconds); err == nil {
-		*c = append(*c, found)
-	}
+// costOf succeeds if the event is netlab's line with the CPU time of a test.
+func costOf(e event) (found cost, ok bool) {
+	found.pkg = strings.TrimPrefix(e.Package, "mknet/")
+	_, err := fmt.Sscanf(e.Output, suite.CPUFormat, &found.test, &found.seconds)
+	return found, err == nil
 }
 
-func (c *costs) print(out io.Writer) {
-	sorted := slices.SortedFunc(slices.Values(*c), func(a, b cost) int { return cmp.Compare(b.seconds, a.seconds) })
+func (c costs) print(out io.Writer) {
+	sorted := slices.SortedFunc(slices.Values(c), func(a, b cost) int { return cmp.Compare(b.seconds, a.seconds) })
 	if len(sorted) > 0 {
 		fmt.Fprintln(out, "\nThese tests took the most CPU time:")
 	}

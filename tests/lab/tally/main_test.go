@@ -89,7 +89,6 @@ func TestDearestTestsComeFirst(t *testing.T) {
 		line := fmt.Sprintf(suite.CPUFormat, fmt.Sprint("Test", n), float64(n))
 		fmt.Fprintf(&events, `{"Action":"output","Package":"mknet/p","Output":%q}`+"\n", line)
 	}
-	events.WriteString(`{"Action":"pass","Package":"mknet/p"}`)
 	sumUp(&events, &out)
 	if !regexp.MustCompile(`(?s)time:\n +20.0 s  p Test20\n.* 1.0 s  p Test1\n\n`).Match(out.Bytes()) {
 		t.Errorf("want the 20 dearest tests in order:\n%s", &out)

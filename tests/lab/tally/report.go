@@ -38,7 +38,10 @@ func (r *report) add(e event) {
 		fmt.Fprint(r.out, e.Output)
 		return
 	}
-	r.costs.add(e)
+	if found, ok := costOf(e); ok {
+		r.costs = append(r.costs, found)
+		return
+	}
 	if r.running[e.Package] == nil {
 		r.running[e.Package] = &packageResults{latest: map[string]*result{}}
 	}
