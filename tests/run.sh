@@ -14,7 +14,8 @@ while [ $# -gt 0 ] && [ "$1" != -- ]; do
 done
 [ $# = 0 ] || shift
 # The long packages come first, so that none of them runs alone at the end.
-[ ${#directories[@]} -gt 0 ] || directories=(tests/node/{cli,child} tests/slow tests/node scripts tests mknetd mk-cni mk-agent shim spec internal)
+long=(tests/node/{cli,child,hostnames,repair} mknetd/internal/optional/cluster tests/slow tests/node)
+[ ${#directories[@]} -gt 0 ] || directories=("${long[@]}" scripts tests mknetd mk-cni mk-agent shim spec internal)
 
 has_marker() { grep -qE "^	suite\.($2)" "$1"/*_test.go; } # DIRECTORY PATTERN
 
