@@ -1,7 +1,7 @@
 #!/bin/bash
 # build.sh [PART...]: puts the programs and images that these parts of test.sh need into
-# bin/kubernetes. With KUBERNETES=source it compiles the version of kube/go.mod, which takes about
-# 20 minutes on two cores.
+# bin/kubernetes. It compiles the Kubernetes of kube/go.mod, which takes about 20 minutes on two cores the
+# first time. KUBERNETES=1.34 takes that version from conda-forge instead.
 set -eu
 . "$(dirname "$0")/env.sh"
 export CGO_ENABLED=0 # as in the Makefile, or Go does not find the packages in its cache
@@ -32,14 +32,14 @@ module_dir() { # DIRECTORY MODULE[@VERSION]
 containerd=$!
 
 servers="kube-apiserver kube-controller-manager kube-scheduler kubelet kube-proxy"
-if [ "${KUBERNETES:=1.34}" = source ]; then
+if [ -z "${KUBERNETES:-}" ]; then
 	version=$(cd "$here/kube" && go list -m -f '{{.Version}}' k8s.io/kubernetes)
 	IFS=. read -r major minor _ <<< "${version#v}"
 	flags="-s -w"
 	for package in k8s.io/component-base/version k8s.io/client-go/pkg/version; do
 		flags="$flags -X $package.gitVersion=$version -X $package.gitMajor=$major -X $package.gitMinor=$minor -X $package.gitTreeState=clean"
 	done
-	build kube -ldflags "$flags" -o "$bin/kubernetes" .
+	GOGC=400 build kube -ldflags "$flags" -o "$bin/kubernetes" .
 	for name in $servers kubectl; do ln -sf kubernetes "$bin/$name"; done
 else
 	from_conda "kubernetes-server=$KUBERNETES" $servers
