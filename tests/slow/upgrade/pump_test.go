@@ -96,7 +96,8 @@ func echoBulk(t *testing.T, from *netlab.Namespace, server net.Listener) {
 	netlab.Must(t, client.SetDeadline(time.Now().Add(node.Patience)))
 	sent, got := make([]byte, bulkBytes), make([]byte, bulkBytes)
 	_, _ = rand.Read(sent) // it never fails
-	go func() { _, _ = io.Copy(accepted, accepted) }()
+	// The wrapper prevents a splice. Go would keep its pipe until a garbage collection, and netlab.Clean would report it.
+	go func() { _, _ = io.Copy(accepted, struct{ io.Reader }{accepted}) }()
 	go func() { _, _ = client.Write(sent) }() // after an error, the read fails too
 	_, err = io.ReadFull(client, got)
 	netlab.Must(t, err)
