@@ -72,8 +72,8 @@ func (b *Bills) Find(sel api.Selector) (Bill, bool) {
 
 func (b *Bills) lastLocked() []Bill { return b.all[max(len(b.all)-maxBills, 0):] }
 
-// Keep stores each bill whose generation has none. After an error the bills are in memory, and RestoreAll or the next
-// Keep writes them.
+// Keep stores the bills, at most one for each generation. If the write fails, the bills stay in memory until RestoreAll
+// or the next Keep writes them.
 func (b *Bills) Keep(bills ...Bill) error {
 	f, err := b.add(bills)
 	if f == nil {

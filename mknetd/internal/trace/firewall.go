@@ -99,8 +99,8 @@ func (l *leg) note(m message) {
 	}
 }
 
-// count adds hops for the rules of legacy iptables whose counters have grown. The packets may be of any flow, so
-// another program's rule counts only if its action fits what has happened to ours.
+// count adds a hop for a rule of legacy iptables if its counter has grown. Any flow can raise a counter, so another
+// program's rule gets a hop only if its action explains the fate of the traced packet.
 func (w *way) count(program string, before, after map[legacyRule]uint64) {
 	var grown []legacyRule
 	for rule, n := range after {

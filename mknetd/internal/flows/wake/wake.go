@@ -225,8 +225,8 @@ func (w *Watcher) Collect(gen endpoint.Generation) {
 	}
 }
 
-// Deliver passes on the collected packets of a child whose TUN is open again. Otherwise a client would wait for its
-// own retransmission, which backs off.
+// Deliver sends the held packets to a child that has resumed. Otherwise a client would wait for its own
+// retransmission, which backs off.
 func (w *Watcher) Deliver(gen endpoint.Generation) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

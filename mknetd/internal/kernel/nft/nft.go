@@ -64,8 +64,8 @@ type Chain struct {
 // dial returns a connection and its socket. Close the socket.
 func dial() (*nftables.Conn, *netlink.Conn, error) { return dialUntil(time.Now().Add(AnswerTime)) }
 
-// dialUntil limits only the sends. The kernel answers during a send, and the library reads only what has arrived. After
-// a deadline for reading it would try for ever (google/nftables v0.4.0: receiveSeq).
+// dialUntil opens a connection with a write deadline. Reads need none, because the kernel replies during the write.
+// An expired read deadline would make google/nftables v0.4.0 retry for ever (receiveSeq).
 func dialUntil(deadline time.Time) (c *nftables.Conn, socket *netlink.Conn, err error) {
 	c, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(func(s *netlink.Conn) error {
 		socket = s
