@@ -181,7 +181,8 @@ reference:
 build-demo: build
 	@go build -trimpath -ldflags '-s -w' -o bin/tools/ github.com/containernetworking/cni/cnitool ./scripts/demo
 
-build-crash:
+# It waits for build, because make -j would compile their common packages twice.
+build-crash: build
 	@mkdir -p bin/crashpoints
 	$(GOBUILD) -tags crashpoints -o bin/crashpoints/ ./mk-cni ./mknetd ./mk-agent
 	$(GOBUILD) -tags crashpoints -o bin/crashpoints/mk-shim ./shim
