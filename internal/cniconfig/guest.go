@@ -12,6 +12,7 @@ import (
 
 	"github.com/containernetworking/cni/pkg/types"
 
+	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
 
@@ -21,7 +22,8 @@ func closedObject[T interface{ Validate() error }](field func(*parser) *T, membe
 		d := json.NewDecoder(bytes.NewReader(raw))
 		d.DisallowUnknownFields()
 		if err := d.Decode(field(p)); err != nil {
-			return fmt.Errorf("must be an object with %s: %.200s%s", members, strings.TrimPrefix(err.Error(), "json: "), hintFor[T](raw))
+			cause := strings.TrimPrefix(api.ExplainWrongType(err).Error(), "json: ")
+			return fmt.Errorf("must be an object with %s: %.200s%s", members, cause, hintFor[T](raw))
 		}
 		return (*field(p)).Validate()
 	}

@@ -16,7 +16,7 @@ func Decode(data []byte, v any) error {
 	}
 	strict, err := json.UnmarshalStrict(data, v)
 	if err != nil || len(strict) == 0 {
-		return err
+		return ExplainWrongType(err)
 	}
 	// The library has one type for unknown and repeated fields, so ask again for the unknown ones alone.
 	unknown, _ := json.UnmarshalStrict(data, v, json.DisallowUnknownFields)

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"fmt"
 	"io"
 	"net"
 	"os/exec"
@@ -259,6 +260,13 @@ func TestRuntimePart(t *testing.T) {
 		w = tenant{n.BootWorkload(t, "veth", "web", keys), n}
 		netlab.MustConnect(t, w.Namespace, a)
 		netlab.MustNotConnect(t, w.Namespace, b)
+	})
+	n.Run(t, "a POST of the part names the PUT", func(t *testing.T) {
+		w := bootTenant(t, n, api.RuntimePart{})
+		_, err := n.Client(t).ChangeEndpointList(t.Context(), w.Endpoint.Generation, api.ListRequest{Entries: []string{a}})
+		netlab.Contains(t, fmt.Sprint(err), "a runtime uses PUT")
+		netlab.MustNotConnect(t, w.Namespace, a)
+		w.Stop()
 	})
 	n.Run(t, "errors name fields and no commands", func(t *testing.T) {
 		w := bootTenant(t, n, api.RuntimePart{})

@@ -101,7 +101,7 @@ func hasPolicy(object []byte) bool {
 
 func decode(text []byte, v any) error {
 	repeated, err := json.UnmarshalStrict(text, v, json.DisallowDuplicateFields)
-	if err = cmp.Or(err, errors.Join(repeated...)); err != nil {
+	if err = cmp.Or(api.ExplainWrongType(err), errors.Join(repeated...)); err != nil {
 		return api.Errorf(api.InvalidArgument, "request: %.200s (want one JSON object in one line)", err.Error())
 	}
 	return nil

@@ -290,7 +290,7 @@ func TestFaultyListsOfARequest(t *testing.T) {
 		`{"entrys": ["a.test"]}`:           `has no key "entrys"`,
 		`{"entries": ["a.test b.test"]}`:   "a.test b.test",
 		`{"entries": ["a.test,b.test"]}`:   "a string of its own",
-		`{"entries": "a.test"}`:            "cannot unmarshal",
+		`{"entries": "a.test"}`:            "entries: want an array",
 		`{"mode": "open"}`:                 "want enforce, audit or learn",
 		`{"entries": ["localhost:1-300"]}`: "at most 256",
 		`{"published": ["x"]}`:             "published",
