@@ -112,6 +112,7 @@ func isQuery(f *api.Flow) bool { return f.Protocol == api.FlowDNS && f.Verdict !
 
 func groupQueries(flows []api.Flow) (lines []Line) {
 	latest := map[lookup]int{}
+	hasA := lookupsWithA(flows)
 	for i := range flows {
 		if !isQuery(&flows[i]) {
 			continue
@@ -120,7 +121,7 @@ func groupQueries(flows []api.Flow) (lines []Line) {
 		at, known := latest[lookupOf(f)]
 		switch {
 		case f.Note == api.FlowNotFound: // the end of a query, and not another one
-			if known {
+			if known && (f.QueryType == "A" || !hasA[lookupOf(f)]) {
 				lines[at].Note, lines[at].notFound = cmp.Or(lines[at].Note, f.Note), true
 			}
 		case known && f.Time.Sub(lines[at].Time) < repeatTime:
@@ -131,6 +132,18 @@ func groupQueries(flows []api.Flow) (lines []Line) {
 		}
 	}
 	return foldSearches(lines)
+}
+
+// lookupsWithA returns the lookups with a query of the type A. Only that query tells whether their name exists, because
+// some servers answer NXDOMAIN for a type that a name lacks.
+func lookupsWithA(flows []api.Flow) map[lookup]bool {
+	found := map[lookup]bool{}
+	for i := range flows {
+		if flows[i].QueryType == "A" {
+			found[lookupOf(flows[i])] = true
+		}
+	}
+	return found
 }
 
 // foldSearches moves a failed lookup into the line of the shortest name that it begins with.
