@@ -96,7 +96,7 @@ func inBackground(command string, flags ...string) string {
 func StartResolver() string {
 	switch {
 	case inOwnPod():
-		return "start it: " + ReloadResolver(nil)
+		return "start it: " + ReloadResolver(nil, 0)
 	case hasUnit():
 		return "start it: " + AsRoot("systemctl start mknetd-names")
 	}

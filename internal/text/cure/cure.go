@@ -4,6 +4,7 @@ package cure
 import (
 	"errors"
 	"os"
+	"strconv"
 	"strings"
 
 	"mknet/internal/linux/capability"
@@ -77,15 +78,19 @@ func stopHolder(lock string) string {
 	return Line([]string{"sh", "-c", `flock -n "$0" true || { kill "$(cat "$0")" && flock "$0" true; }`, lock})
 }
 
-// ReloadResolver returns the command that makes the resolver load its program and its configuration again.
-func ReloadResolver(flags []string) string {
+// ReloadResolver returns the command that makes the resolver load its program and its configuration again. pid is
+// that of the running one, or 0. Without systemd a new one replaces it, because SIGHUP would load the old one's path.
+func ReloadResolver(flags []string, pid int) string {
 	switch {
 	case inOwnPod():
 		return kubectl + "rollout restart daemonset mknet-names"
 	case hasUnit():
 		return AsRoot("systemctl reload mknetd-names")
+	case pid == 0:
+		return inBackground("names", flags...)
 	}
-	return inBackground("names", flags...) // it takes over from the running one
+	check := Line(append([]string{program(), "names", "--check"}, flags...))
+	return AsRoot(check, "kill "+strconv.Itoa(pid)) + " && " + inBackground("names", flags...)
 }
 
 // ReadLog says where mknetd's log is.

@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -130,7 +131,9 @@ func TestAdviceRepairsFiles(t *testing.T) {
 func TestAdviceRestartsWithoutSystemd(t *testing.T) {
 	t.Setenv("SUDO_UID", "")
 	n := node.New(t)
-	n.StartNames(t)
+	first := n.StartNames(t)
+	old := n.StartNames(t) // it has not made the control socket
+	netlab.Must(t, first.Stop())
 	for _, c := range []struct{ key, value, before string }{
 		{"hostAccess", "allow", "restart mknetd: "},
 		{"privateRanges", "[203.0.113.0/24]", "reload the DNS proxy: "},
@@ -149,4 +152,13 @@ func TestAdviceRestartsWithoutSystemd(t *testing.T) {
 			return nil
 		})
 	}
+	select {
+	case <-old.Done:
+	case <-time.After(node.Patience):
+		t.Error("the old DNS proxy still answers, with its old configuration")
+	}
+	netlab.Eventually(t, node.Patience, func() error {
+		_, err := netlab.Try(n.Daemon, "doctor", "--config", n.Config, "--check", "names,restart")
+		return err
+	})
 }
