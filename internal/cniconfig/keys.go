@@ -107,7 +107,7 @@ var keys = []Key{
 	{
 		Name:    "list",
 		Example: `{"entries": ["*.example.org", "!x.example.org"]}`,
-		Doc:     "the [initial allow list](lists.md#give-a-workload-a-list) of each endpoint. `mode` may be `audit` or `learn`",
+		Doc:     "the [initial allow list](lists.md#give-a-workload-a-list) of each endpoint. `mode` may be `audit`, `learn` or `none`",
 		read:    func(p *parser, raw json.RawMessage) error { return json.Unmarshal(raw, &p.Request.List) },
 	},
 	{

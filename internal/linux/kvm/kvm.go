@@ -44,7 +44,7 @@ func checkX86Flags(cpuinfo string) error {
 	if slices.Contains(words, "vmx") || slices.Contains(words, "svm") {
 		return nil
 	}
-	return fmt.Errorf("%s works without hardware virtualization: the CPU has neither vmx nor svm", Device)
+	return fmt.Errorf("%s is of no use, because the CPU has neither vmx nor svm", Device)
 }
 
 // checkDevice creates an empty virtual machine, because the device also opens if another hypervisor holds the CPU, or

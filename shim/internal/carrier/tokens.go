@@ -70,7 +70,7 @@ func rotationMark(sandbox endpoint.Sandbox) []byte {
 func (t *Tokens) explain(err error, sandbox endpoint.Sandbox) error {
 	switch {
 	case !errors.As(err, new(*session.UnusedTokenError)):
-		return err
+		return fmt.Errorf("%w (shim and agent have different tokens)", err)
 	case bytes.HasPrefix(t.current[:], rotationMark(sandbox)):
 		return ErrRebooted
 	}

@@ -34,7 +34,9 @@ func TestNextTokenBelongsToOneBoot(t *testing.T) {
 		netlab.Must(t, tokens.commit())
 		equal(t, "current token", tokens.current, next)
 	}
-	equal[error](t, "an agent with a used token", tokens.explain(io.EOF, testSandbox), io.EOF)
+	explained := tokens.explain(io.EOF, testSandbox)
+	equal(t, "an agent with a used token", explained.Error(), "EOF (shim and agent have different tokens)")
+	equal(t, "its cause stays", errors.Is(explained, io.EOF), true)
 	for at := range 5 {
 		tokens.current = next
 		tokens.current[at] ^= 1
