@@ -79,7 +79,8 @@ func stopHolder(lock string) string {
 }
 
 // ReloadResolver returns the command that makes the resolver load its program and its configuration again. pid is
-// that of the running one, or 0. Without systemd a new one replaces it, because SIGHUP would load the old one's path.
+// that of the running one, or 0. Without systemd, the command starts a new process, because SIGHUP would run the program
+// at the old path again.
 func ReloadResolver(flags []string, pid int) string {
 	switch {
 	case inOwnPod():
@@ -88,6 +89,9 @@ func ReloadResolver(flags []string, pid int) string {
 		return AsRoot("systemctl reload mknetd-names")
 	case pid == 0:
 		return inBackground("names", flags...)
+	}
+	if len(flags) == 0 {
+		flags = ownFlags() // as inBackground does
 	}
 	check := Line(append([]string{program(), "names", "--check"}, flags...))
 	return AsRoot(check, "kill "+strconv.Itoa(pid)) + " && " + inBackground("names", flags...)

@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/linux/fdpass"
-	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/names/targets"
 )
 
@@ -57,18 +56,6 @@ func query(control string, request byte, limit time.Duration, reply any) error {
 func Problems(control string) (list []Problem, err error) {
 	err = query(control, askProblems, controlTime, &list)
 	return list, err
-}
-
-// Origin is the program and the configuration with which a resolver has started.
-type Origin struct {
-	Version string        `json:"version"`
-	Source  config.Source `json:"source"`
-}
-
-// OriginOf asks the running resolver.
-func OriginOf(control string) (o Origin, err error) {
-	err = query(control, askOrigin, controlTime, &o)
-	return o, err
 }
 
 // Follow returns when the resolver has adapted its addresses to a changed policy, or after a
