@@ -1,9 +1,11 @@
 package advice
 
 import (
+	"net/netip"
 	"strings"
 	"testing"
 
+	"mknet/mknetd/internal/flows/summary"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )
@@ -25,5 +27,25 @@ func TestNameWithOneAnswerIsKnown(t *testing.T) {
 	adviser.HintUnknownName()
 	if hints := adviser.Hints(); len(hints) != 1 || !strings.HasPrefix(hints[0], "none.test is allowed") {
 		t.Errorf("got the hints %q, want one about none.test", hints)
+	}
+}
+
+// An entry for the proxy's address would open every site.
+func TestHintNamesOnlyASitesAddress(t *testing.T) {
+	for proxied, want := range map[bool]string{false: "192.0.2.1, an address of a.test,", true: "a.test through the proxy"} {
+		f := api.Flow{
+			Verdict:  api.FlowDenied,
+			Protocol: api.FlowTLS,
+			Name:     "a.test",
+			Peer:     netip.MustParseAddr("192.0.2.1"),
+			Port:     443,
+			Note:     api.FlowNoName,
+			Proxied:  proxied,
+		}
+		adviser := New(Workload{Flows: []api.Flow{f}})
+		adviser.Cure(summary.Line{Flow: f})
+		if hints := adviser.Hints(); len(hints) != 1 || !strings.HasPrefix(hints[0], "a connection to "+want+" had no TLS") {
+			t.Errorf("got the hints %q, want one about %s", hints, want)
+		}
 	}
 }

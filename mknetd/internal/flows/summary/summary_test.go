@@ -28,13 +28,14 @@ func TestLines(t *testing.T) {
 		"0 deny A a.test.svc.lan, 0 deny A a.test.lan, 0 allow A a.test":                                     "a.test (also with .lan .svc.lan);",
 		"0 allow A a.test, 0 allow A a.test not-found, 0 allow A a.test.lan, 0 allow A a.test.lan not-found": "a.test (not-found) (also with .lan);",
 		"0 allow A a.test.lan audit, 0 allow A a.test.lan not-found, 0 allow A a.test audit":                 "a.test (audit) (also with .lan);",
-		"0 allow AAAA a.test, 0 allow AAAA a.test not-found, 0 allow A a.test":                               "a.test;",
-		"0 allow AAAA a.test, 0 allow AAAA a.test not-found":                                                 "a.test (not-found);",
 		"0 allow A a.test, 0 allow A a.test.au":                                                              "a.test;a.test.au;",
 		"0 deny A a.test, 9 deny A a.test.au":                                                                "a.test;a.test.au;",
 		"0 deny A a.test, 0 allow A a.test.left, 0 allow A a.test.left not-found":                            "a.test;a.test.left (not-found);",
 		"0 deny A a.test | 1 deny AAAA a.test | 2 deny A b.test | 31 deny A a.test":                          "a.test;b.test;a.test;",
 		"0 deny A a.test | 1 deny A a.test, 1 deny A a.test.new":                                             "a.test;a.test (also with .new);",
+
+		"0 allow AAAA a.test, 0 allow AAAA a.test not-found, 0 allow A a.test": "a.test;",
+		"0 allow AAAA a.test, 0 allow AAAA a.test not-found":                   "a.test (not-found);",
 	} {
 		var s Stream
 		got := ""
