@@ -19,15 +19,21 @@ func ExplainWrongType(err error) error {
 		return err
 	}
 	problem := fmt.Sprintf("want %s, got %.40s", describeType(wrong.Type), wrong.Value)
-	keys := slices.DeleteFunc(strings.Split(wrong.Field, "."), isEmbeddedStruct)
-	if len(keys) == 0 {
+	if wrong.Field == "" {
 		return errors.New(problem)
 	}
-	return fmt.Errorf("%s: %s", strings.Join(keys, "."), problem)
+	return fmt.Errorf("%s: %s", keyPath(wrong.Field), problem)
 }
 
-// isEmbeddedStruct finds the parts of a field's path that are no keys. Each key begins with a small letter.
-func isEmbeddedStruct(part string) bool { return part == "" || unicode.IsUpper(rune(part[0])) }
+// keyPath removes the embedded structs from a field's path. Only their names begin with a capital letter.
+func keyPath(field string) string {
+	parts := strings.Split(field, ".")
+	last := parts[len(parts)-1]
+	parents := slices.DeleteFunc(parts[:len(parts)-1], func(part string) bool {
+		return strings.IndexFunc(part, unicode.IsUpper) == 0
+	})
+	return strings.Join(append(parents, last), ".")
+}
 
 func describeType(t reflect.Type) string {
 	if reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextUnmarshaler]()) {
@@ -45,7 +51,7 @@ func describeType(t reflect.Type) string {
 	case zero.CanUint():
 		return fmt.Sprintf("a whole number from 0 to 2^%d-1", t.Bits())
 	case zero.CanInt():
-		return "a whole number"
+		return fmt.Sprintf("a whole number of at most %d bits", t.Bits())
 	case zero.CanFloat():
 		return "a number"
 	}

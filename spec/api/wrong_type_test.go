@@ -18,7 +18,7 @@ func TestWrongTypeNamesTheKeyAndNoGoType(t *testing.T) {
 		{new(BindRequest), `{"sandboxGeneration": 1}`, "sandboxGeneration: want a string, got number"},
 		{new(BindRequest), `{"generation": 1}`, "generation: want a string, got number"},
 		{new(FlowRequest), `{"wait": "yes"}`, "wait: want true or false, got string"},
-		{new(CreateRequest), `{"mtu": true}`, "mtu: want a whole number, got bool"},
+		{new(CreateRequest), `{"mtu": true}`, "mtu: want a whole number of at most 64 bits, got bool"},
 	} {
 		if got := fmt.Sprint(Decode([]byte(c.text), c.into)); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.text, got, c.want)

@@ -45,7 +45,8 @@ func showList(ctx context.Context, p *Parts, c *call) (any, error) {
 
 func changeList(ctx context.Context, p *Parts, c *call, req api.ListRequest) (any, error) {
 	if req.Action == "" {
-		return nil, api.Errorf(api.InvalidArgument, "action is missing: a POST is an operator's edit, and a runtime uses PUT")
+		return nil, api.Errorf(api.InvalidArgument, "action is missing: want allow, revoke, set, remove, enforce, "+
+			"audit or learn. A POST is an operator's edit, and a runtime uses PUT")
 	}
 	if len(req.Published) > 0 && (req.Action == api.ListAllow || req.Action == api.ListRevoke) {
 		ep, err := p.Endpoints.Get(ctx, c.id)

@@ -93,7 +93,7 @@ func overrides(ep endpoint.Endpoint, l lists.List) (warnings []string) {
 		}
 	}
 	if ep.RuntimeBandwidth != nil {
-		warnings = append(warnings, "an operator's limit overrides yours until an operator sets it to "+
+		warnings = append(warnings, "an operator's limit overrides yours until an operator restores yours, "+
 			ep.RuntimeBandwidth.String())
 	}
 	return warnings
