@@ -79,8 +79,8 @@ func stopHolder(lock string) string {
 }
 
 // ReloadResolver returns the command that makes the resolver load its program and its configuration again. pid is
-// that of the running one, or 0. Without systemd, the command starts a new process, because SIGHUP would run the program
-// at the old path again.
+// that of the running one, or 0. Without systemd, the command starts a new process, because SIGHUP would run the
+// program at the old path again.
 func ReloadResolver(flags []string, pid int) string {
 	switch {
 	case inOwnPod():

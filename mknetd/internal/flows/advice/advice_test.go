@@ -32,7 +32,10 @@ func TestNameWithOneAnswerIsKnown(t *testing.T) {
 
 // An entry for the proxy's address would open every site.
 func TestHintNamesOnlyASitesAddress(t *testing.T) {
-	for proxied, want := range map[bool]string{false: "192.0.2.1, an address of a.test,", true: "a.test through the proxy"} {
+	for want, proxied := range map[string]bool{
+		"192.0.2.1, an address of a.test,": false,
+		"a.test through the proxy":         true,
+	} {
 		f := api.Flow{
 			Verdict:  api.FlowDenied,
 			Protocol: api.FlowTLS,
