@@ -71,7 +71,7 @@ func nativeDeny(t *testing.T, h *host) {
 	defer sh(t, nil, "nft delete rule ip filter FORWARD handle $(nft -a list chain ip filter FORWARD | sed -n 's/.*ct state new drop # handle //p')")
 	netlab.MustNotConnect(t, h.peer.Namespace, netlab.At(family.Internet, 80))
 	if h.mknet != nil {
-		h.mknet.DoctorNames(t, "iptables filter FORWARD")
+		h.mknet.DoctorNames(t, "filter FORWARD") // as a chain of nft, if this iptables cannot print the rule
 	}
 }
 
