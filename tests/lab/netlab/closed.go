@@ -112,40 +112,84 @@ func isClosed(ns *Namespace, addr string) (bool, error) {
 // ProbeTCP sends a SYN, from the address from if that is valid. It returns nil if the
 // connection opens, else the socket's error or ErrDropped. A zone is the index of a link.
 func ProbeTCP(ns *Namespace, from netip.Addr, addr string) error {
+	return ProbeAllTCP(ns, from, addr)[0]
+}
+
+// ProbeAllTCP returns the result of ProbeTCP for each address. The probes share one Flush, which is most of their cost.
+func ProbeAllTCP(ns *Namespace, from netip.Addr, addrs ...string) []error {
+	results := make([]error, len(addrs))
+	pending := map[int]handshake{}
+	for i, addr := range addrs {
+		h, err := newHandshake(ns, addr)
+		if err != nil {
+			results[i] = err
+			continue
+		}
+		defer unix.Close(h.fd)
+		results[i] = h.start(from)
+		if errors.Is(results[i], unix.EINPROGRESS) {
+			pending[i] = h
+		}
+	}
+	if len(pending) == 0 {
+		return results
+	}
+	err := flush()
+	for i, h := range pending {
+		results[i] = err
+		if err == nil {
+			results[i] = h.result()
+		}
+	}
+	return results
+}
+
+// handshake is the socket of one probe. It does not block.
+type handshake struct {
+	fd   int
+	peer unix.Sockaddr
+	port uint16
+}
+
+func newHandshake(ns *Namespace, addr string) (handshake, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
-		return err
+		return handshake{}, err
 	}
-	var fd int
 	family, peer := sockaddr(to.Addr(), to.Port())
-	if err := ns.within(func() (err error) {
-		fd, err = unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
+	h := handshake{peer: peer, port: to.Port()}
+	err = ns.within(func() (err error) {
+		h.fd, err = unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 		return err
-	}); err != nil {
-		return err
-	}
-	defer unix.Close(fd)
-	if _, own := sockaddr(from, 0); from.IsValid() {
-		if err := unix.Bind(fd, own); err != nil {
+	})
+	return h, err
+}
+
+// start returns EINPROGRESS if it has sent the SYN.
+func (h handshake) start(from netip.Addr) error {
+	if from.IsValid() {
+		_, own := sockaddr(from, 0)
+		if err := unix.Bind(h.fd, own); err != nil {
 			return err
 		}
 	}
-	if err := unix.Connect(fd, peer); !errors.Is(err, unix.EINPROGRESS) {
-		return err
-	}
-	if err := flush(); err != nil {
-		return err
-	}
-	if to.Port() == 80 && hasRelay() {
-		if err := AwaitRelay(fd); err != nil {
+	return unix.Connect(h.fd, h.peer)
+}
+
+// result is for the time after a Flush. A second call of connect returns the outcome of the first.
+func (h handshake) result() error {
+	err := unix.Connect(h.fd, h.peer)
+	if errors.Is(err, unix.EALREADY) && h.port == 80 && hasRelay() {
+		if err := AwaitRelay(h.fd); err != nil {
 			return err
 		}
+		err = unix.Connect(h.fd, h.peer)
 	}
-	if err := unix.Connect(fd, peer); !errors.Is(err, unix.EALREADY) { // the result of the first call
+	if !errors.Is(err, unix.EALREADY) {
 		return err
 	}
 	// An ICMP error that comes during the first call is only noted, and TCP goes on.
-	if noted, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_ERROR); err == nil && noted != 0 {
+	if noted, err := unix.GetsockoptInt(h.fd, unix.SOL_SOCKET, unix.SO_ERROR); err == nil && noted != 0 {
 		return errors.Join(ErrDropped, unix.Errno(noted))
 	}
 	return ErrDropped

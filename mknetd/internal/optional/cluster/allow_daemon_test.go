@@ -112,11 +112,14 @@ func (b sandbox) reach(t *testing.T) (open []string) {
 			open = append(open, name)
 		}
 		for _, f := range []netlab.Family{netlab.IPv4, netlab.IPv6} {
-			for _, port := range []int{80, 443} {
-				if !b.connects(netlab.At(sites.Address(f, name), port)) {
+			address := sites.Address(f, name)
+			probes := netlab.ProbeAllTCP(b.Namespace, netip.Addr{}, netlab.At(address, 80), netlab.At(address, 443))
+			for i, port := range []int{80, 443} {
+				if probes[i] != nil {
 					continue
 				}
-				conn := tls.Client(sites.Dial(t, b.Workload, sites.Address(f, name), port), &tls.Config{ServerName: name, InsecureSkipVerify: true})
+				conn := tls.Client(sites.Dial(t, b.Workload, address, port),
+					&tls.Config{ServerName: name, InsecureSkipVerify: true})
 				if conn.Handshake() == nil {
 					open = append(open, netlab.At(name, port)+f.Pick("/4", "/6"))
 				}

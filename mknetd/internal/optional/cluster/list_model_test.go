@@ -297,6 +297,8 @@ func (u listUser) edit(t *testing.T, n *node.Node, edit []string, succeeds bool,
 
 func (u listUser) compare(t *testing.T) error {
 	m := u.model
+	var targets []string
+	var isOpen []bool
 	for _, s := range modelSites {
 		if s.name != "" && u.resolves(t, s.name) != m.resolves(s.name) {
 			return fmt.Errorf("%s resolves: want %t", s.name, m.resolves(s.name))
@@ -305,10 +307,13 @@ func (u listUser) compare(t *testing.T) error {
 			continue // audit opens each address, and mknet knows only those that the workload has looked up
 		}
 		for _, port := range []string{"80", "81"} {
-			err := netlab.ProbeTCP(u.Namespace, netip.Addr{}, s.address+":"+port)
-			if (err == nil) != m.connects(s, port) {
-				return fmt.Errorf("%v port %s: want open: %t, got %s", s, port, m.connects(s, port), fmt.Sprint(err))
-			}
+			targets = append(targets, s.address+":"+port)
+			isOpen = append(isOpen, m.connects(s, port))
+		}
+	}
+	for i, err := range netlab.ProbeAllTCP(u.Namespace, netip.Addr{}, targets...) {
+		if (err == nil) != isOpen[i] {
+			return fmt.Errorf("%s: want open: %t, got %s", targets[i], isOpen[i], fmt.Sprint(err))
 		}
 	}
 	if u.second == nil {
