@@ -112,7 +112,7 @@ set +m; await 'grep -q ready out'; kill -USR1 $!; await 'grep -q usr1 out'; kill
 	},
 	{
 		Name: "a signal without a handler",
-		Script: `: > out; job -- sh -c 'echo ready; exec sleep 10000' > out &
+		Script: `: > out; job -- sh -c 'echo ready; exec sleep 10000' > out 2> err &
 await 'grep -q ready out'; kill $!; wait $!; echo $?`,
 		Want: "143",
 	},
