@@ -19,8 +19,9 @@ import (
 	"mknet/tests/lab/suite"
 )
 
-// CommandTimeout limits every command that Run and Output start.
-const CommandTimeout = 60 * time.Second
+// CommandTimeout limits every command that Run and Output start. Beside the other lanes of the gate, Chromium and
+// the advice for firewalld each take over a minute.
+const CommandTimeout = 5 * time.Minute
 
 const (
 	namespaceDir    = "/run/netns"

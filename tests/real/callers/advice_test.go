@@ -5,7 +5,6 @@ package main
 import (
 	"net/netip"
 	"os"
-	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
@@ -23,11 +22,7 @@ func follow(t *testing.T, n *node.Node, before string) {
 		t.Fatalf("doctor finds %q, want one finding with %q", found, before)
 	}
 	_, command, _ := strings.Cut(found[0], before)
-	// Only the test's time limit applies. The advice for firewalld starts Python eight times, and on a busy machine
-	// that takes longer than netlab gives one command.
-	if out, err := exec.CommandContext(t.Context(), "sh", "-ec", command).CombinedOutput(); err != nil {
-		t.Fatalf("%s: %v: %s", command, err, out)
-	}
+	netlab.Shell(t, command)
 }
 
 // strangers have addresses of the pools, or a link with a name like mknet's.
