@@ -261,9 +261,17 @@ grep -o interrupted out`,
 		},
 		{
 			// Firecracker on x86 cannot power off either. An agent without a command ends at SIGTERM, as in a shutdown.
+			// The init waits for the link and for the agent's end, because a busy host can stall the child for seconds.
 			"a shutdown under a launcher that stays",
 			`mkdir -p root/{sbin,bin,etc,proc,sys,dev,run,tmp}; ` + netlab.CopyBusybox("root") + `
-printf '%s\n' '#!/bin/busybox sh' 'busybox sleep 1; kill -TERM -1; busybox sleep 3; busybox poweroff -f' > root/sbin/init
+cat > root/sbin/init <<'INIT'
+#!/bin/busybox sh
+busybox mount -t proc proc /proc
+until busybox ip route | busybox grep -q default; do busybox sleep 0.2; done
+busybox sleep 1; kill -TERM -1
+while busybox pidof mk-agent > /dev/null; do busybox sleep 0.2; done
+busybox sleep 3; busybox poweroff -f
+INIT
 chmod +x root/sbin/init; mke2fs -q -t ext4 -d root root.img 16M > /dev/null
 mknetd child initrd --kernel ` + h.kernel + ` --module virtio_blk --module ext4 > child.cpio 2> /dev/null
 ` + childRun + "-- " + h.qemu("child.cpio", "root=/dev/vda ro acpi=off") + ` -drive file=root.img,format=raw,if=virtio \
