@@ -202,10 +202,11 @@ func TestEverydayLifeFiresNothing(t *testing.T) {
 	booting.Agent.Kill()
 	booting.StartShim(t)
 	time.Sleep(20 * time.Second) // longer than a child that has booted may be offline
-	wantNone("a confined, a parked and a booting child", scrapeOf(t, n))
-
-	booting.StartAgent(t)
+	whileBooting := scrapeOf(t, n)
+	booting.StartAgent(t) // before promtool runs, because the shim gives up after a minute
 	booting.WaitLink(t)
+	wantNone("a confined, a parked and a booting child", whileBooting)
+
 	before := scrapeOf(t, n)
 	n.Stop(t)
 	n.Start(t)
