@@ -45,7 +45,7 @@ mapfile -t packages < <(printf '%s\n' "${packages[@]}" | sed -n "/./!d; ${shard/
 
 case $suite in
 test) limit=${TEST_LIMIT:-6m} ;;
-integration) limit=${TEST_LIMIT:-20m} ;; # nine hosts share two cores, and a busy machine halves those
+integration) limit=${TEST_LIMIT:-20m} ;; # nine hosts share two cores, and get less on a busy machine
 sweep | faults) limit=1h ;; # each of their many cases has a time limit of its own
 esac
 

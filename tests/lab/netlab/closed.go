@@ -176,7 +176,7 @@ func (h handshake) start(from netip.Addr) error {
 	return unix.Connect(h.fd, h.peer)
 }
 
-// result is for the time after a Flush. A second call of connect returns the outcome of the first.
+// result returns the probe's outcome, which a second connect reports. Call it after Flush.
 func (h handshake) result() error {
 	err := unix.Connect(h.fd, h.peer)
 	if errors.Is(err, unix.EALREADY) && h.port == 80 && hasRelay() {

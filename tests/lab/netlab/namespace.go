@@ -19,8 +19,8 @@ import (
 	"mknet/tests/lab/suite"
 )
 
-// CommandTimeout limits every command that Run and Output start. Beside the other lanes of the gate, Chromium and
-// the advice for firewalld each take over a minute.
+// CommandTimeout limits every command that Run and Output start. While the gate runs other parts, Chromium and
+// doctor's advice for firewalld each take over a minute.
 const CommandTimeout = 5 * time.Minute
 
 const (
