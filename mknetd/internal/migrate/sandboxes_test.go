@@ -7,6 +7,7 @@ import (
 
 	"mknet/mknetd/internal/policy/policydir"
 	"mknet/mknetd/internal/records"
+	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 	"mknet/tests/lab/sample"
@@ -71,6 +72,22 @@ func TestTotalsAndLimitsOfEachRelease(t *testing.T) {
 			if limit := ep.Bandwidth; limit.IngressRate != 80_000_000 || limit.EgressRate != 40_000_000 {
 				t.Errorf("%s has the limit %+v, want 80 and 40 Mbit/s", ep.PodName(), limit)
 			}
+		}
+	})
+}
+
+func TestFinalTotalsOfEachRelease(t *testing.T) {
+	sample.EachWithTenants(t, func(t *testing.T, dir string) {
+		st, _, err := records.Open(dir+"/state", bootOfRecords(dir))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer st.Close()
+		file := dir + "/state/bills.jsonl" // it has one line
+		bill, _ := st.Bills().Find(api.Selector{Generation: decoded[records.Bill](file).Generation})
+		sample.WantWhole(t, file, bill)
+		if bill.ContainerID != "deleted" || bill.Traffic.SentBytes < 20_000 || bill.Traffic.ReceivedBytes < 30_000 {
+			t.Errorf("got %+v, want at least 20 kB sent and 30 kB received by the pod deleted", bill)
 		}
 	})
 }

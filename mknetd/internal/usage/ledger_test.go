@@ -79,7 +79,7 @@ func TestLedgerGoesOnFromSavedTotals(t *testing.T) {
 	}
 }
 
-// The last release has left the backlog's drops in Taken, and their sums in the bytes after ShimDrops.
+// Release 0.11 has left the backlog's drops in Taken, and their sums in the bytes after ShimDrops.
 func TestPinnedLedgerWithDropsOfABacklog(t *testing.T) {
 	const backlogAt = 176
 	taken := count{Bytes: 1000}

@@ -113,7 +113,7 @@ func TestRepair(t *testing.T) {
 }
 
 // A fault in the table security would make mknetd end the connections of children, if it runs without eBPF.
-func TestJumpsOfTheLastReleaseAreReplacedWithoutAFault(t *testing.T) {
+func TestJumpsOfAnOlderReleaseAreReplacedWithoutAFault(t *testing.T) {
 	bothFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		want := l.lines()

@@ -68,6 +68,29 @@ func TestStoredEntriesWithTCPKeepTheirMeaning(t *testing.T) {
 	})
 }
 
+func TestPartsOfBothWritersStayApart(t *testing.T) {
+	sample.EachWithTenants(t, func(t *testing.T, dir string) {
+		all, err := records.Peek(dir + "/state")
+		found := endpoint.Find(all, "tenant")
+		if err != nil || len(found) != 1 {
+			t.Fatalf("got %d records of the tenant and %v, want one", len(found), err)
+		}
+		list, err := Of(found[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, c := range []struct{ part, got, want string }{
+			{"the runtime's part", words(list.Base()), "!y.wild.test *.wild.test gone.test raw.test:443/tcp"},
+			{"the operator's part", strings.Join(list.Operator.Entries.Words(), " "), "!x.wild.test own.test"},
+			{"their sum", words(list), "!x.wild.test !y.wild.test *.wild.test own.test raw.test:443/tcp"},
+		} {
+			if c.got != c.want {
+				t.Errorf("%s: got %s, want %s", c.part, c.got, c.want)
+			}
+		}
+	})
+}
+
 func TestRecordsOfOlderReleases(t *testing.T) {
 	const wildcard = `{"to":[{"domain":"*.a.test"}],"protocol":"tls","ports":[{"port":443}]}`
 	const dead = `{"to":[{"domain":"x.a.test","address":"100::1"}],"protocol":"udp","ports":[{"port":53}]}`

@@ -21,7 +21,8 @@ var notPlayed = []struct{ pattern, reason string }{
 	{`kubectl |helm `, "it needs a Kubernetes cluster"},
 	{`(?m)^make `, "it builds or installs a clone"},
 	{`UPLINK|table 68`, "it sets up the host's uplink or VPN, and calls no program of mknet"},
-	{`(?m)^start `, "it boots a guest in QEMU"},
+	{`(?m)^start |child run vm0`, "it boots a guest in QEMU"},
+	{`trace web example\.com`, "it needs a running child, and web has only an endpoint"},
 	{`(?m)^nerdctl `, "it needs nerdctl, which only make callers builds"},
 	{`(?m)^devcontainer `, "it needs the Dev Containers CLI, which only make callers installs"},
 	{`proxy\.conf|app\.yaml`, "it needs nginx, which only make callers installs"},
@@ -32,7 +33,7 @@ var assumed = map[string]string{
 	"containers.md":          "start_containerd",
 	"micro-vms.md":           "MAC=06:00:00:00:00:02",
 	"run.md":                 "start_company_proxy",
-	"troubleshooting.md":     addWeb,
+	"troubleshooting.md":     addWeb + "; mknetd policy allow web example.org",
 	"reference-diagnosis.md": addWeb,
 }
 

@@ -6,8 +6,3 @@
 #   differs   a regular expression for one whole line of that test's differences
 #   at        optional: a regular expression for a part of the command that differs
 #   after     optional: a regular expression for a part of the script up to that command
-
-- step: A token in `.git/config` stops a job that may commit
-  test: TestBehaviour
-  differs: 'lacks line (0|status 1)|adds line status 125'
-  at: '^strict ''git config -l'
