@@ -49,7 +49,7 @@ var formats = map[string]check{
 	"deferred-del/*":                    isUnchanged, // internal/delqueue
 	"state/containers/*.docker-network": isUnchanged, // optional/containers/docker
 	"state/ipv6/forwarding.json":        isUnchanged, // host
-	"state/bills.jsonl":                 isUnchanged, // records
+	"state/bills.jsonl":                 isUnchanged, // TestFinalTotalsOfEachRelease
 	"state/ports/published.json":        isUnchanged, // host
 	"state/kubernetes/*":                isUnchanged, // optional/cluster
 	"kubernetes/*":                      isUnchanged, // optional/cluster

@@ -87,7 +87,7 @@ func TestFinalTotalsOfEachRelease(t *testing.T) {
 		bill, _ := st.Bills().Find(api.Selector{Generation: decoded[records.Bill](file).Generation})
 		sample.WantWhole(t, file, bill)
 		if bill.ContainerID != "deleted" || bill.Traffic.SentBytes < 20_000 || bill.Traffic.ReceivedBytes < 30_000 {
-			t.Errorf("got %+v, want at least 20 kB sent and 30 kB received by the pod deleted", bill)
+			t.Errorf("got %+v, want at least 20 kB sent and 30 kB received by the deleted pod", bill)
 		}
 	})
 }

@@ -72,8 +72,8 @@ func EachWithUsage(t *testing.T, f func(t *testing.T, dir string)) { eachFound(t
 func EachWithTCPEntries(t *testing.T, f func(t *testing.T, dir string)) { each(t, 11, "-usage", f) }
 
 // EachWithTenants is like EachWithContainers for the node of TestUpgradeOfTenants, from release 0.12 on. A runtime and
-// an operator had both set the list, ports and limit of the child tenant. The child parked was parked. The pod deleted
-// had left its final totals and a revoked rule.
+// an operator had both set the list, ports and limit of the child "tenant". A second child was parked. The pod
+// "deleted" had left its final totals and a revoked rule.
 func EachWithTenants(t *testing.T, f func(t *testing.T, dir string)) { each(t, 12, "-tenants", f) }
 
 // EachBackup runs f with a file backup.json, which `mknetd state export` has written for the node of Each.

@@ -59,12 +59,16 @@ func TestUpgradeOfTenants(t *testing.T) {
 	if err != nil || now != bill || now.SentBytes < 20000 {
 		t.Errorf("the final totals were %+v, and are %+v: %v", bill, now, err)
 	}
-	if ep := c.Endpoint(t, parked.Endpoint.Generation); !ep.Parked || ep.ParkedSandbox.Generation != "1" {
+	names := endpoint.Sandbox{ID: "sandbox-parked-eth0", Generation: "1"}
+	if ep := c.Endpoint(t, parked.Endpoint.Generation); !ep.Parked || ep.ParkedSandbox != names {
 		t.Errorf("the child must stay parked under its names: %+v", ep)
 	}
-	c.BootWorkload(t, "veth", "deleted", withSSH)
-	netlab.Contains(t, mknetd("endpoints", "deleted"), "the revocation of a policy's rules")
+	again := c.BootWorkload(t, "veth", "deleted", withSSH)
+	unedited := c.BootWorkload(t, "veth", "unedited", withSSH)
+	netlab.MustConnect(t, again.Namespace, netlab.ServeTCP(t, unedited.Namespace, unedited.Addr()+":22"))
+	netlab.MustNotConnect(t, unedited.Namespace, netlab.ServeTCP(t, again.Namespace, again.Addr()+":22"))
 
+	c.WantTrace(t, "tenant", "raw.test:443", "tenant may reach raw.test:443")
 	netlab.MustConnect(t, c.Internet, netlab.HostAddr+":8080")
 	put(tenant, api.RuntimePart{Entries: []string{"next.test", "gone.test"}, Published: []string{"0.0.0.0:8081:80"}})
 	netlab.MustNotConnect(t, c.Internet, netlab.HostAddr+":8080")

@@ -33,7 +33,7 @@ var assumed = map[string]string{
 	"containers.md":          "start_containerd",
 	"micro-vms.md":           "MAC=06:00:00:00:00:02",
 	"run.md":                 "start_company_proxy",
-	"troubleshooting.md":     addWeb + "; mknetd policy allow web example.org",
+	"troubleshooting.md":     addWeb + "; mknetd policy allow web example.org", // flows needs a list
 	"reference-diagnosis.md": addWeb,
 }
 
