@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"math/rand/v2"
 	"net"
 	"net/netip"
 	"time"
@@ -51,22 +50,7 @@ func (t *Tracer) send(j job) (*socket, error) {
 		return nil, api.Errorf(api.InvalidArgument, "%s is in the namespace of %s, and trace sees only packets that reach the host; the flow records have the policy's verdicts on them", j.To, j.From)
 	}
 	s := &socket{flow: j.flow, fd: -1}
-	open := func() error {
-		if j.sender == nil || j.sender.Mode.IsPod() {
-			// gVisor and some VMMs take a pod's address off its interface.
-			if err := s.openInStack(); j.sender == nil || !errors.Is(err, unix.EADDRNOTAVAIL) {
-				return err
-			}
-			s.close()
-		}
-		return s.openOnLink(j.sender.PeerLink, j.sender.Generation.HostMAC())
-	}
-	var err error
-	if j.sender == nil {
-		err = open()
-	} else {
-		err = j.ns.Do(open)
-	}
+	err := t.open(j, s)
 	if err == nil {
 		if j.Protocol == policy.ICMP {
 			s.sourcePort = echoID
@@ -79,11 +63,34 @@ func (t *Tracer) send(j job) (*socket, error) {
 		return s, nil
 	case errors.Is(err, unix.EADDRNOTAVAIL) && j.sender == nil:
 		err = api.Errorf(api.InvalidArgument, "%s is neither an endpoint nor an address of this host, so mknetd cannot send from it; watch for a packet from outside instead", j.From)
+	case errors.Is(err, errPortsInUse):
+		err = api.Retryablef(api.ResourceExhausted,
+			"cannot send a packet from %s to %s: %v; try again later, or watch for a packet of a program",
+			j.From, j.To, err)
 	default:
 		err = api.Errorf(api.FailedPrecondition, "cannot send a packet from %s to %s: %v; look at the sender's interfaces and routes, or watch for a packet of a program", j.From, j.To, err)
 	}
 	s.close()
 	return nil, err
+}
+
+// open opens the socket in the sender's stack, or on its link if this kernel has no such stack.
+func (t *Tracer) open(j job, s *socket) (err error) {
+	if j.sender == nil {
+		return s.openInStack()
+	}
+	if j.sender.Mode.IsPod() {
+		// gVisor and some VMMs take a pod's address off its interface.
+		if err := j.ns.Do(s.openInStack); !errors.Is(err, unix.EADDRNOTAVAIL) {
+			return err
+		}
+		s.close()
+	}
+	s.sourcePort, err = t.injector.freePort(j.flow, tracePorts)
+	if err != nil {
+		return err
+	}
+	return j.ns.Do(func() error { return s.openOnLink(j.sender.PeerLink, j.sender.Generation.HostMAC()) })
 }
 
 func (s *socket) openInStack() (err error) {
@@ -129,7 +136,7 @@ func (s *socket) openOnLink(name string, host [6]byte) error {
 		return errors.New("its interface " + name + " is renamed, moved or deleted")
 	}
 	const all = 0x0300 // ETH_P_ALL in network order
-	s.onLink, s.sourcePort = true, uint16(40000+rand.IntN(20000))
+	s.onLink = true
 	s.host = unix.SockaddrLinklayer{Protocol: s.family().etherType, Ifindex: link.Index, Halen: 6}
 	copy(s.host.Addr[:], host[:])
 	if s.fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0); err != nil {

@@ -57,6 +57,13 @@ func (f Flow) Insert(c *nlio.Conn, source netip.AddrPort, mark uint32) error {
 	return nil
 }
 
+// Exists reports whether an entry has the flow's addresses and ports, in either of its directions. Each error means no,
+// because a kernel without zones refuses the question about one.
+func (f Flow) Exists(c *nlio.Conn) bool {
+	_, err := c.Execute(f.request(nl.IPCTNL_MSG_CT_GET, 0), 0)
+	return err == nil
+}
+
 // Delete removes the flow's entry. After an error the entry expires, or has never existed.
 func (f Flow) Delete(c *nlio.Conn) { _, _ = c.Execute(f.request(nl.IPCTNL_MSG_CT_DELETE, 0), 0) }
 

@@ -1,0 +1,57 @@
+package trace
+
+import (
+	"errors"
+	"math/rand/v2"
+	"net/netip"
+
+	"mknet/mknetd/internal/kernel/conntrack"
+	"mknet/mknetd/internal/kernel/datapath/table"
+)
+
+// portRange is a range of source ports.
+type portRange struct{ first, count int }
+
+var (
+	probePorts = portRange{10000, 20000} // below the ports that Linux gives to clients
+	tracePorts = portRange{40000, 20000} // among them, because an ACL may admit replies only there
+)
+
+var errPortsInUse = errors.New("connections between these two use nearly all source ports")
+
+func (r portRange) random() uint16 { return uint16(r.first + rand.IntN(r.count)) }
+
+// entryOf returns the conntrack entry that a flow from this source port makes.
+func entryOf(f flow, sourcePort uint16) conntrack.Flow {
+	return conntrack.Flow{
+		Protocol: f.number(),
+		From:     netip.AddrPortFrom(f.From, sourcePort),
+		To:       netip.AddrPortFrom(f.To, f.Port),
+	}
+}
+
+// freePort returns a source port that no real connection between the flow's ends uses, or errPortsInUse. A packet with
+// the ports of a real connection would become part of it, and would skip the rules for new ones.
+func (in *injector) freePort(f flow, ports portRange) (uint16, error) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if err := in.openLocked(); err != nil {
+		return 0, err
+	}
+	return in.freePortLocked(f, ports)
+}
+
+func (in *injector) freePortLocked(f flow, ports portRange) (uint16, error) {
+	const tries = 256 // if a tenth of the ports is free, all fail once in 10^11 times
+	for range tries {
+		port := ports.random()
+		entry := entryOf(f, port)
+		query := entry
+		query.Zone = table.QueryZone
+		isQuery := f.Port == dnsPort && query.Exists(in.conntrack)
+		if !isQuery && !entry.Exists(in.conntrack) {
+			return port, nil
+		}
+	}
+	return 0, errPortsInUse
+}
