@@ -19,6 +19,7 @@ type podCase struct {
 	name, search, list, hidden, asks, want string
 	ndots                                  int
 	audit                                  bool
+	deniesAAAA                             bool // the server answers NXDOMAIN for that type (RFC 4074, 4.2)
 }
 
 var existing = strings.Fields("one.example two.example db.shop.svc.k8s.test api.web.svc.k8s.test " +
@@ -55,10 +56,17 @@ func (c podCase) lookup(name string, types []string) (flows []api.Flow) {
 		for _, f.QueryType = range types {
 			flows = append(flows, f)
 		}
-		if f.Verdict == api.FlowAllowed && !slices.Contains(existing, form) {
-			f.Note = api.FlowNotFound
-			flows = append(flows, f)
-		} else if f.Verdict == api.FlowAllowed && types[0] == "A" {
+		if f.Verdict != api.FlowAllowed {
+			continue
+		}
+		exists := slices.Contains(existing, form)
+		f.Note = api.FlowNotFound
+		for _, f.QueryType = range types {
+			if !exists || (c.deniesAAAA && f.QueryType == "AAAA") {
+				flows = append(flows, f)
+			}
+		}
+		if exists && slices.Contains(types, "A") {
 			break
 		}
 	}
@@ -138,6 +146,22 @@ func TestRefusalsNameWhatTheProgramAskedFor(t *testing.T) {
 				t.Errorf("%s, ndots %d, seed %d: got %q, want %q", c.name, c.ndots, seed, got, want)
 				break
 			}
+		}
+	}
+}
+
+func TestNXDOMAINForAAAAIsNoRefusal(t *testing.T) {
+	c := podCase{search: cloudSearch, ndots: 5, list: "one.example db.shop.svc.k8s.test", deniesAAAA: true}
+	for _, types := range [][]string{{"A", "AAAA"}, {"AAAA", "A"}} {
+		var flows []api.Flow
+		for _, name := range []string{"one.example", "db.shop", "x.example"} {
+			flows = append(flows, c.lookup(name, types)...)
+		}
+		for i := range flows {
+			flows[i].Time = time.Unix(1e9, int64(i)*1000)
+		}
+		if got := refusalsOf(t, rand.New(rand.NewPCG(1, 0)), flows); fmt.Sprint(got) != "[x.example/list]" {
+			t.Errorf("with %v: got %q", types, got)
 		}
 	}
 }

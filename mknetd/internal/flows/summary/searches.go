@@ -36,6 +36,7 @@ type queriedName struct {
 	text            string
 	used            time.Time // by any record, also as a base
 	asked, notFound time.Time // the latest
+	notFoundA       time.Time // the latest for the type A
 	refused         bool      // the verdict of the latest
 	rule            string
 	hasAddress      bool // an allowed query was of type A; other types often get an empty answer
@@ -50,7 +51,14 @@ type queriedName struct {
 
 func (n *queriedName) isSearched() bool { return n.clusterDomain != "" }
 
-func (n *queriedName) exists() bool { return !n.refused && n.notFound.Before(n.asked.Add(-searchTime)) }
+// exists reports whether the latest lookup has found the name. A query of the type A decides, as in lookupsWithA.
+func (n *queriedName) exists() bool {
+	notFound := n.notFound
+	if n.hasAddress {
+		notFound = n.notFoundA
+	}
+	return !n.refused && notFound.Before(n.asked.Add(-searchTime))
+}
 
 func (s *searches) ensure(text string) *queriedName {
 	if s.names[text] == nil {
@@ -65,6 +73,9 @@ func (s *searches) add(f api.Flow) *queriedName {
 	n.used = f.Time
 	if f.Note == api.FlowNotFound {
 		n.notFound = f.Time
+		if f.QueryType == "A" {
+			n.notFoundA = f.Time
+		}
 		return n
 	}
 	n.asked = f.Time
