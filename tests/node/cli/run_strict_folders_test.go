@@ -20,6 +20,10 @@ func (d desk) testGivenFolders(t *testing.T) {
 		{"only a failure states the rule", withFolder + `strict true; wc -l < $said; strict false; wc -l < $said
 			says 'sees only its project.*add --show-secrets=PATH$'
 			strict sh -c 'grep -c "sees only" $MKNET_DENIALS'`, "0 0 1 1 1 0"},
+		{"a job that its user stops has not failed", `
+			mknetd run --strict $with --allow-write $sync sh -c '$pause' 2>> $said & job=$!
+			until [ -e $sync/paused ]; do kill -0 $job; sleep 0.02; done
+			kill $job; wait $job || echo $?; grep -c 'sees only' $said || true`, "143 0"},
 		{
 			"nothing looks empty or missing", `mkdir -p ~/code/lib; cp a ~/code/go.work; mv ~/project ~/code; cd ~/code/project
 			strict sh -c 'ls ..; test -s ../go.work && cat ../go.work ../lib/a; ls ../lib'; grep -c denied $said`,

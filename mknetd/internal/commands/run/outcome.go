@@ -42,7 +42,8 @@ func (j *job) reportOutcome(ctx context.Context, c *client.Client, outcome repor
 	}
 	if err != nil { // the workload's status counts more
 		j.Warn("cannot list what was denied: " + subcmd.Message(err))
-		fmt.Fprint(j.Stderr, report.Of(report.Job{Status: outcome.Status, Hidden: outcome.Hidden}).Text())
+		withoutFlows := report.Job{Status: outcome.Status, Stopped: outcome.Stopped, Hidden: outcome.Hidden}
+		fmt.Fprint(j.Stderr, report.Of(withoutFlows).Text())
 		return outcome.Status, nil
 	}
 	outcome.Flows = flows

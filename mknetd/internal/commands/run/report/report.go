@@ -15,6 +15,7 @@ import (
 type Job struct {
 	advice.Workload
 	Status       int
+	Stopped      bool // by a signal to run, so Status tells of no failure
 	Hidden       Hidden
 	Usage        *api.Traffic // nil if it is unknown
 	Relayed      []Relayed
@@ -73,7 +74,7 @@ func Of(job Job) Report {
 		hidden:    Hidden{Variables: job.Hidden.Variables, Settings: job.Hidden.Settings},
 	}
 	r.Allow = r.curesOf(r.Denied)
-	if job.Status != 0 || len(r.Denied) > 0 {
+	if (job.Status != 0 && !job.Stopped) || len(r.Denied) > 0 {
 		r.hidden = job.Hidden
 	}
 	return r
