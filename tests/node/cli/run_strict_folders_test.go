@@ -24,6 +24,10 @@ func (d desk) testGivenFolders(t *testing.T) {
 			mknetd run --strict $with --allow-write $sync sh -c '$pause' 2>> $said & job=$!
 			until [ -e $sync/paused ]; do kill -0 $job; sleep 0.02; done
 			kill $job; wait $job || echo $?; grep -c 'sees only' $said || true`, "143 0"},
+		{"another signal is no stop", `
+			mknetd run --strict $with --allow-write $sync sh -c 'trap "exit 3" USR1; $pause' 2>> $said & job=$!
+			until [ -e $sync/paused ]; do kill -0 $job; sleep 0.02; done
+			kill -USR1 $job; wait $job || echo $?; says 'sees only'`, "3"},
 		{
 			"nothing looks empty or missing", `mkdir -p ~/code/lib; cp a ~/code/go.work; mv ~/project ~/code; cd ~/code/project
 			strict sh -c 'ls ..; test -s ../go.work && cat ../go.work ../lib/a; ls ../lib'; grep -c denied $said`,

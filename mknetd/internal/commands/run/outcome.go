@@ -30,6 +30,7 @@ func (j *job) newOutcome(name string, dns endpoint.DNS) report.Job {
 
 // reportOutcome tells what the workload has missed, and returns the job's exit status.
 func (j *job) reportOutcome(ctx context.Context, c *client.Client, outcome report.Job) (int, error) {
+	outcome.Stopped = j.Shutdown.Signal() != 0
 	asking, done := j.Shutdown.LimitCall(ctx)
 	flows, err := subcmd.AllFlows(asking, c, j.flowRequest())
 	if err == nil && j.reportFile != nil {

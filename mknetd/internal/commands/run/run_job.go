@@ -189,9 +189,8 @@ func (j *runJob) attachAndRun(
 
 // finish reports on a command that has ended, and deletes its endpoint.
 func (j *runJob) finish(ctx context.Context, outcome report.Job) (int, error) {
-	outcome.Stopped = j.signals.Seen()
 	patience := restartPatience
-	if outcome.Stopped {
+	if j.signals.Seen() {
 		patience = 0 // the user has asked for the end
 	} else if text := accountNote(j.who, j.flags.user); outcome.Status != 0 && text != "" {
 		j.Note(text)

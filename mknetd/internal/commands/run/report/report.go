@@ -15,7 +15,7 @@ import (
 type Job struct {
 	advice.Workload
 	Status       int
-	Stopped      bool // by a signal to run, so Status tells of no failure
+	Stopped      bool // its user has asked for the end, so no hidden path has caused Status
 	Hidden       Hidden
 	Usage        *api.Traffic // nil if it is unknown
 	Relayed      []Relayed
