@@ -27,9 +27,10 @@ type Loss struct {
 
 // The reasons that only a Loss has.
 const (
-	RuleDrops endpoint.Reason = "rule-drops" // a rule of another program drops the packet
-	SkipsNAT  endpoint.Reason = "skips-nat"  // a rule of another program keeps the packet from mknet's NAT
-	Lost      endpoint.Reason = "lost"       // any other cause
+	RuleDrops endpoint.Reason = "rule-drops"  // a rule of another program drops the packet
+	SkipsNAT  endpoint.Reason = "skips-nat"   // a rule of another program keeps the packet from mknet's NAT
+	NoNATPort endpoint.Reason = "no-nat-port" // other connections to the peer have all ports of NAT
+	Lost      endpoint.Reason = "lost"        // any other cause
 )
 
 // DroppingRule is a rule that has dropped the probe, in the terms of nft.

@@ -212,6 +212,8 @@ func (t *Tracer) whyNoReply(ctx context.Context, query job) (string, error) {
 	return fmt.Sprintf("the DNS proxy runs, but no reply came within %s", queries*queryPause), err
 }
 
+const queryID = 0x6d6b
+
 // queryFor returns a query for a name's addresses. With EDNS the reply can have a reason.
 func queryFor(text string, record dns.Type) ([]byte, error) {
 	name, err := dns.NewName(text + ".")
@@ -223,7 +225,7 @@ func queryFor(text string, record dns.Type) ([]byte, error) {
 		return nil, err
 	}
 	query := dns.Message{
-		Header:    dns.Header{ID: echoID, RecursionDesired: true},
+		Header:    dns.Header{ID: queryID, RecursionDesired: true},
 		Questions: []dns.Question{{Name: name, Type: record, Class: dns.ClassINET}}, Additionals: []dns.Resource{edns},
 	}
 	return query.Pack()
@@ -238,7 +240,7 @@ func (t *Tracer) exchange(ctx context.Context, j job) (*dns.Message, error) {
 	defer s.close()
 	for sent := 1; ; sent++ {
 		got := s.receive(ctx, queryPause)
-		if reply := new(dns.Message); reply.Unpack(got.data) == nil && reply.Response && reply.ID == echoID {
+		if reply := new(dns.Message); reply.Unpack(got.data) == nil && reply.Response && reply.ID == queryID {
 			return reply, nil
 		}
 		if got.err != nil || sent == queries || ctx.Err() != nil {

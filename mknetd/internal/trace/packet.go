@@ -9,8 +9,6 @@ import (
 	"mknet/spec/policy"
 )
 
-const echoID = 0x6d6b
-
 // turn is the place of a segment in TCP's handshake. Both ends begin with the sequence number 0.
 type turn int
 
@@ -34,12 +32,13 @@ func packet(f flow, sourcePort uint16) []byte {
 }
 
 // segment returns an echo request (RFC 792, RFC 4443), a TCP segment (RFC 9293) or a datagram (RFC 768).
+// An echo request has sourcePort as its identifier.
 func segment(f flow, sourcePort uint16) []byte {
 	at := map[policy.Protocol]int{policy.ICMP: 2, policy.TCP: 16, policy.UDP: 6}[f.Protocol]
 	b := make([]byte, map[policy.Protocol]int{policy.ICMP: 8, policy.TCP: 20, policy.UDP: 8}[f.Protocol])
 	if f.Protocol == policy.ICMP {
 		b[0] = f.family().echoRequest
-		binary.BigEndian.PutUint16(b[4:], echoID)
+		binary.BigEndian.PutUint16(b[4:], sourcePort)
 		b = append(b, f.payload...)
 	} else {
 		binary.BigEndian.PutUint16(b, sourcePort)

@@ -52,9 +52,6 @@ func (t *Tracer) send(j job) (*socket, error) {
 	s := &socket{flow: j.flow, fd: -1}
 	err := t.open(j, s)
 	if err == nil {
-		if j.Protocol == policy.ICMP {
-			s.sourcePort = echoID
-		}
 		t.announce(j, s)
 		err = s.begin()
 	}
@@ -76,21 +73,34 @@ func (t *Tracer) send(j job) (*socket, error) {
 
 // open opens the socket in the sender's stack, or on its link if this kernel has no such stack.
 func (t *Tracer) open(j job, s *socket) (err error) {
-	if j.sender == nil {
-		return s.openInStack()
-	}
-	if j.sender.Mode.IsPod() {
+	if j.sender == nil || j.sender.Mode.IsPod() {
 		// gVisor and some VMMs take a pod's address off its interface.
-		if err := j.ns.Do(s.openInStack); !errors.Is(err, unix.EADDRNOTAVAIL) {
+		if err := t.bindFreePort(j, s); j.sender == nil || !errors.Is(err, unix.EADDRNOTAVAIL) {
 			return err
 		}
 		s.close()
 	}
-	s.sourcePort, err = t.injector.freePort(j.flow, tracePorts)
+	s.sourcePort, err = t.injector.freePort(j.flow, tracePorts.next)
 	if err != nil {
 		return err
 	}
 	return j.ns.Do(func() error { return s.openOnLink(j.sender.PeerLink, j.sender.Generation.HostMAC()) })
+}
+
+// bindFreePort opens the socket in the sender's stack until it gets a free port. That stack avoids the ports of its
+// open sockets, but conntrack remembers closed ones too.
+func (t *Tracer) bindFreePort(j job, s *socket) error {
+	_, err := t.injector.freePort(j.flow, func() (uint16, error) {
+		s.close()
+		var err error
+		if j.sender == nil {
+			err = s.openInStack()
+		} else {
+			err = j.ns.Do(s.openInStack)
+		}
+		return s.sourcePort, err
+	})
+	return err
 }
 
 func (s *socket) openInStack() (err error) {
@@ -103,6 +113,10 @@ func (s *socket) openInStack() (err error) {
 	}
 	// With this option, close sends a RST and leaves no connection open.
 	_ = unix.SetsockoptLinger(s.fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
+	if s.Protocol == policy.ICMP {
+		s.sourcePort = tracePorts.random()
+		return nil
+	}
 	bound, err := unix.Getsockname(s.fd)
 	switch a := bound.(type) {
 	case *unix.SockaddrInet4:
@@ -169,7 +183,7 @@ func (s *socket) send() (err error) {
 			return nil
 		}
 	case s.Protocol == policy.ICMP:
-		err = unix.Send(s.fd, segment(s.flow, 0), 0)
+		err = unix.Send(s.fd, segment(s.flow, s.sourcePort), 0)
 	case s.Protocol == policy.UDP && s.payload != nil:
 		err = unix.Send(s.fd, s.payload, 0)
 	case s.Protocol == policy.UDP:
@@ -249,7 +263,7 @@ func (s *socket) read() echo {
 	if s.From.Is4() {
 		h = int(buf[0]&15) * 4
 	}
-	if n >= h+8 && buf[h] == s.family().echoReply && binary.BigEndian.Uint16(buf[h+4:]) == echoID {
+	if n >= h+8 && buf[h] == s.family().echoReply && binary.BigEndian.Uint16(buf[h+4:]) == s.sourcePort {
 		return echo{text: "echo reply"}
 	}
 	return echo{}

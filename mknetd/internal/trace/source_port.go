@@ -21,6 +21,9 @@ var errPortsInUse = errors.New("connections between these two use nearly all sou
 
 func (r portRange) random() uint16 { return uint16(r.first + rand.IntN(r.count)) }
 
+// next offers a random port to freePort.
+func (r portRange) next() (uint16, error) { return r.random(), nil }
+
 // entryOf returns the conntrack entry that a flow from this source port makes.
 func entryOf(f flow, sourcePort uint16) conntrack.Flow {
 	return conntrack.Flow{
@@ -30,21 +33,25 @@ func entryOf(f flow, sourcePort uint16) conntrack.Flow {
 	}
 }
 
-// freePort returns a source port that no real connection between the flow's ends uses, or errPortsInUse. A packet with
-// the ports of a real connection would become part of it, and would skip the rules for new ones.
-func (in *injector) freePort(f flow, ports portRange) (uint16, error) {
+// freePort asks next for source ports until one has no conntrack entry between the flow's ends. It returns
+// errPortsInUse if it finds none. A packet with the ports of an entry would join that connection, and skip the rules
+// for new ones. The identifier of a ping is not checked, because few pings run at once.
+func (in *injector) freePort(f flow, next func() (uint16, error)) (uint16, error) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if err := in.openLocked(); err != nil {
 		return 0, err
 	}
-	return in.freePortLocked(f, ports)
+	return in.freePortLocked(f, next)
 }
 
-func (in *injector) freePortLocked(f flow, ports portRange) (uint16, error) {
+func (in *injector) freePortLocked(f flow, next func() (uint16, error)) (uint16, error) {
 	const tries = 256 // if a tenth of the ports is free, all fail once in 10^11 times
 	for range tries {
-		port := ports.random()
+		port, err := next()
+		if err != nil {
+			return 0, err
+		}
 		entry := entryOf(f, port)
 		query := entry
 		query.Zone = table.QueryZone

@@ -1,6 +1,8 @@
 package repair
 
 import (
+	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"os"
@@ -8,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
@@ -118,8 +121,8 @@ func TestProbeLeavesTheClientsOfAPortAlone(t *testing.T) {
 	newCrowd(t, n.Internet, netlab.At(netlab.HostAddr, 8083), firstProbePort, false).wantUnharmed(t, n)
 }
 
-// NAT has one port for this server, and the endpoint's flow has it.
-func TestProbeAcceptsThatNATHasNoPortLeft(t *testing.T) {
+// NAT has one port for this server, and a flow has it. So the host drops each new flow.
+func TestProbeNamesANATWithoutAFreePort(t *testing.T) {
 	n := node.New(t, "auditInterval: 0s", node.PodPool)
 	netlab.ListenUDP(t, n.Internet, silentPort)
 	withTable(t, `chain nat { type nat hook postrouting priority 50; udp dport 9 snat ip to `+
@@ -130,13 +133,68 @@ func TestProbeAcceptsThatNATHasNoPortLeft(t *testing.T) {
 		ports:  []int{5000},
 	}
 	c.open(t)
-	c.wantUnharmed(t, n)
+	c.send(t, 5001)
+	netlab.Flush(t)
+	netlab.Contains(t, strings.Join(n.Doctor(t, "probe"), "\n"), "client", "step nat", "no free port", "give NAT more")
+}
+
+// The programs look out for a lost probe for a minute. Meanwhile a real connection with its ports must work.
+func TestLostProbeTakesNoPortAway(t *testing.T) {
+	server := netlab.At(netlab.InternetAddr, 8080)
+	n := node.New(t, "auditInterval: 0s", "probePeers: ["+server+"]", node.PodPool)
+	netlab.ServeTCP(t, n.Internet, server)
+	pod := n.BootWorkload(t, "veth", "pod", nil)
+	withTable(t, `chain forward { type filter hook forward priority 0; oifname { "lxc-probe", "mkv-probe" } drop; }`)
+	netlab.Contains(t, strings.Join(n.Doctor(t, "probe"), "\n"), "step reply")
+
+	lost := n.Command("bpf", "dump", "trace_probe")
+	var port int
+	_, ports, _ := strings.Cut(lost, " source=")
+	if _, err := fmt.Sscanf(ports, "%d destination=8080", &port); err != nil {
+		t.Fatalf("%v in the lost probe: %s", err, lost)
+	}
+	netlab.Must(t, pod.Enter(func() error {
+		dialer := net.Dialer{LocalAddr: &net.TCPAddr{Port: port}, Timeout: node.Patience / 2}
+		conn, err := dialer.Dial("tcp", server)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		_ = conn.SetDeadline(time.Now().Add(node.Patience / 2))
+		_, err = io.ReadAll(conn) // the server greets, and closes
+		return err
+	}))
+
+	time.Sleep(time.Minute)
+	netlab.Eventually(t, node.Patience, func() error {
+		if lost := n.Command("bpf", "dump", "trace_probe"); strings.Contains(lost, "token=") {
+			return fmt.Errorf("the programs still look out for %s", lost)
+		}
+		return nil
+	})
+}
+
+// The first trace leaves a conntrack entry. The second one must be a new connection all the same.
+func TestEachTraceOfAPingIsNew(t *testing.T) {
+	n := node.NewDual(t, "auditInterval: 0s")
+	for _, kind := range node.Kinds() {
+		n.BootWorkload(t, kind, kind, nil)
+		t.Run(kind, func(t *testing.T) {
+			for _, f := range netlab.Families {
+				n.WantTrace(t, kind, f.Internet, "may ping")
+			}
+			withTable(t, "chain forward { type filter hook forward priority 0; ct state new drop; }")
+			for _, f := range netlab.Families {
+				n.WantTrace(t, kind, f.Internet, "no: ", "nft inet own forward")
+			}
+		})
+	}
 }
 
 // Real flows have three of four ports. A try from one of these would pass the rule, and so miss it.
 func TestProbeAndTraceTakeAFreePort(t *testing.T) {
 	const tries = 5
-	n := node.New(t, "auditInterval: 0s")
+	n := node.New(t, "auditInterval: 0s", node.PodPool)
 	server := netlab.At(netlab.InternetAddr, silentPort)
 	netlab.ListenUDP(t, n.Internet, silentPort)
 	w := n.BootWorkload(t, "multikernel", "busy", nil)
@@ -150,13 +208,18 @@ func TestProbeAndTraceTakeAFreePort(t *testing.T) {
 			netlab.Contains(t, strings.Join(n.Doctor(t, "probe"), "\n"), "busy", server, "nft inet own forward")
 		}
 	})
-	t.Run("trace", func(t *testing.T) {
-		newCrowd(t, w.Namespace, server, firstTracePort, true)
-		withTable(t, noNewFlows)
-		for range tries {
-			netlab.Contains(t, n.Command("trace", "busy", server, "--proto", "udp"), "no: ", "nft inet own forward")
-		}
-	})
+	// The pod's kernel chooses a port, and knows nothing of the flows whose sockets are closed.
+	pod := n.BootWorkload(t, "veth", "pod", nil)
+	pod.Run(t, "sysctl", fmt.Sprintf("net.ipv4.ip_local_port_range=%d %d", firstTracePort, firstTracePort+portCount-1))
+	for name, sender := range map[string]*node.Workload{"busy": w, "pod": pod} {
+		t.Run("trace from "+name, func(t *testing.T) {
+			newCrowd(t, sender.Namespace, server, firstTracePort, true)
+			withTable(t, noNewFlows)
+			for range tries {
+				netlab.Contains(t, n.Command("trace", name, server, "--proto", "udp"), "no: ", "nft inet own forward")
+			}
+		})
+	}
 }
 
 func TestTraceSendsNothingIntoARealFlow(t *testing.T) {

@@ -40,7 +40,7 @@ struct ports {
 struct probe {
 	/* From mknetd. */
 	__u64 token; /* the last bytes of each packet; 0: no packet is under way */
-	struct address peer;
+	struct address sender, peer;
 	struct ports ports; /* as the endpoint sends them */
 	__u32 inject;	    /* index of the link that must receive mknetd's next frame; 0: none */
 	__u32 deep;	    /* packets of the peer go on to the first hop */
@@ -94,7 +94,20 @@ enum probe_kind {
 	PROBE_OTHER, /* an error about one of these, the request behind NAT, or a late packet of an earlier probe */
 };
 
-/* probe_kind_at sorts a packet. A RST has no token, so addresses and ports tell it. */
+/* is_reset is true for a TCP RST behind the IP header at an offset. */
+static __inline_always bool is_reset(struct __sk_buff *skb, __u32 at)
+{
+	__u8 protocol, flags;
+
+	if (skb_load_bytes(skb, at + (ipv6 ? 6 : 9), &protocol, sizeof(protocol)) || protocol != IPPROTO_TCP)
+		return false;
+	return !skb_load_bytes(skb, at + PORTS_AT + 13, &flags, sizeof(flags)) && flags & TCP_RST;
+}
+
+/*
+ * probe_kind_at sorts a packet. A RST and the DNS proxy's reply have no token, so addresses and ports tell them.
+ * Other endpoints may use the same ports towards the peer.
+ */
 __noinline int probe_kind_at(struct __sk_buff *skb, __u32 at)
 {
 	struct probe *p = this_probe();
@@ -107,9 +120,10 @@ __noinline int probe_kind_at(struct __sk_buff *skb, __u32 at)
 	if (skb_load_bytes(skb, at + PORTS_AT, &ports, sizeof(ports)))
 		return NO_PROBE;
 	bool from_peer = same_address(&p->peer, &from);
-	if (from_peer && same_ports(p->ports, ports.destination, ports.source))
+	if (from_peer && same_address(&p->sender, &to) && same_ports(p->ports, ports.destination, ports.source))
 		return PROBE_REPLY;
-	if (same_address(&p->left_to, &to) && same_ports(p->left_ports, ports.source, ports.destination))
+	bool as_left = same_address(&p->left_to, &to) && same_ports(p->left_ports, ports.source, ports.destination);
+	if (as_left && is_reset(skb, at))
 		return PROBE_OTHER;
 	if (skb_load_bytes(skb, skb->len - sizeof(token), &token, sizeof(token)) || token != p->token)
 		return NO_PROBE;

@@ -456,10 +456,11 @@ const (
 )
 
 type ProgramProbe struct {
-	_     structs.HostLayout
-	Token uint64
-	Peer  ProgramAddress
-	Ports struct {
+	_      structs.HostLayout
+	Token  uint64
+	Sender ProgramAddress
+	Peer   ProgramAddress
+	Ports  struct {
 		_           structs.HostLayout
 		Source      uint16
 		Destination uint16
