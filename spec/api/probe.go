@@ -29,7 +29,7 @@ type Loss struct {
 const (
 	RuleDrops endpoint.Reason = "rule-drops"  // a rule of another program drops the packet
 	SkipsNAT  endpoint.Reason = "skips-nat"   // a rule of another program keeps the packet from mknet's NAT
-	NoNATPort endpoint.Reason = "no-nat-port" // other connections to the peer have all ports of NAT
+	NoNATPort endpoint.Reason = "no-nat-port" // NAT finds no free port towards the peer
 	Lost      endpoint.Reason = "lost"        // any other cause
 )
 

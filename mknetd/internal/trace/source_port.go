@@ -17,7 +17,7 @@ var (
 	tracePorts = portRange{40000, 20000} // among them, because an ACL may admit replies only there
 )
 
-var errPortsInUse = errors.New("connections between these two use nearly all source ports")
+var errPortsInUse = errors.New("connections to that port use nearly all source ports that mknetd can take")
 
 func (r portRange) random() uint16 { return uint16(r.first + rand.IntN(r.count)) }
 

@@ -123,19 +123,28 @@ func TestProbeLeavesTheClientsOfAPortAlone(t *testing.T) {
 
 // NAT has one port for this server, and a flow has it. So the host drops each new flow.
 func TestProbeNamesANATWithoutAFreePort(t *testing.T) {
-	n := node.New(t, "auditInterval: 0s", node.PodPool)
+	n := node.New(t, quickAudit, node.PodPool)
+	w := n.BootWorkload(t, "veth", "client", nil)
 	netlab.ListenUDP(t, n.Internet, silentPort)
 	withTable(t, `chain nat { type nat hook postrouting priority 50; udp dport 9 snat ip to `+
 		netlab.At(netlab.HostAddr, 5000)+`; }`)
 	c := crowd{
-		client: n.BootWorkload(t, "veth", "client", nil).Namespace,
+		client: w.Namespace,
 		to:     netip.MustParseAddrPort(netlab.At(netlab.InternetAddr, silentPort)),
 		ports:  []int{5000},
 	}
 	c.open(t)
 	c.send(t, 5001)
 	netlab.Flush(t)
-	netlab.Contains(t, strings.Join(n.Doctor(t, "probe"), "\n"), "client", "step nat", "no free port", "give NAT more")
+	netlab.Contains(t, strings.Join(n.Doctor(t, "probe"), "\n"), "client", "step nat", "no free port", "more ports")
+
+	netlab.Eventually(t, node.Patience, func() error {
+		c.send(t, 5001)
+		if ep := n.Endpoint(t, w.Endpoint.Generation); ep.OutageStep() != "nat" {
+			return fmt.Errorf("its state is %q, want the step nat", ep.Degraded)
+		}
+		return nil
+	})
 }
 
 // The programs look out for a lost probe for a minute. Meanwhile a real connection with its ports must work.
@@ -172,6 +181,13 @@ func TestLostProbeTakesNoPortAway(t *testing.T) {
 		}
 		return nil
 	})
+
+	netlab.Contains(t, strings.Join(n.Doctor(t, "probe"), "\n"), "step reply")
+	n.Stop(t)
+	if lost := netlab.Run(t, n.Daemon, "bpf", "dump", "trace_probe", "--config", n.Config); lost != "" {
+		t.Errorf("mknetd has stopped, and the programs still look out for %s", lost)
+	}
+	n.Start(t)
 }
 
 // The first trace leaves a conntrack entry. The second one must be a new connection all the same.

@@ -114,6 +114,8 @@ func causeOf(l api.Loss) string {
 		return fmt.Sprintln(l.Rule.Family, l.Rule.Table, l.Rule.Chain, l.Rule.Handle)
 	case l.Hop != nil:
 		return fmt.Sprintln(l.Hop.Kind, l.Hop.Family, l.Hop.Table, l.Hop.Chain, l.Hop.Rule)
+	case l.Reason == api.NoNATPort:
+		return string(l.Reason)
 	}
 	return fmt.Sprint(l.Step, l.Denied)
 }

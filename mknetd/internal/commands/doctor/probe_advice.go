@@ -41,7 +41,7 @@ var stepAdvice = map[api.ProbeStep]string{
 var reasonAdvice = map[endpoint.Reason]string{
 	api.Diverted:    unlessWanted + "remove the rule, or start the proxy that it leads to and let the packets reach it",
 	api.TTLExpires:  "remove the rule, or raise its value. A child has one more router on its way than a pod",
-	api.NoNATPort:   "give NAT more ports or addresses, or end some connections to that peer",
+	api.NoNATPort:   "end some connections to that peer. If a rule of yours does this NAT, give it more ports",
 	api.NoRouteBack: "remove the routing rule or route that keeps packets from the links of the endpoints",
 }
 
