@@ -11,7 +11,8 @@ import (
 func (r CreateRequest) LoadTime() time.Duration {
 	// A false match only makes the deadline later.
 	rules := strings.ToLower(string(r.Policy + r.BasePolicy))
-	if r.IPAM6 != nil || r.List != "" || strings.Contains(rules, `"tls"`) || strings.Contains(rules, `"http"`) {
+	mayHaveList := r.List != "" || r.Pod.UID != "" // a pod of Kubernetes has its list in an annotation
+	if r.IPAM6 != nil || mayHaveList || strings.Contains(rules, `"tls"`) || strings.Contains(rules, `"http"`) {
 		return 40 * time.Second
 	}
 	return 0
