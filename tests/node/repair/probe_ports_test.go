@@ -224,7 +224,7 @@ func TestProbeAndTraceTakeAFreePort(t *testing.T) {
 			netlab.Contains(t, strings.Join(n.Doctor(t, "probe"), "\n"), "busy", server, "nft inet own forward")
 		}
 	})
-	// The pod's kernel chooses a port, and knows nothing of the flows whose sockets are closed.
+	// The pod's kernel chooses the port. It avoids only the ports of open sockets.
 	pod := n.BootWorkload(t, "veth", "pod", nil)
 	pod.Run(t, "sysctl", fmt.Sprintf("net.ipv4.ip_local_port_range=%d %d", firstTracePort, firstTracePort+portCount-1))
 	for name, sender := range map[string]*node.Workload{"busy": w, "pod": pod} {
