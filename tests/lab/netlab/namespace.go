@@ -206,7 +206,7 @@ func Try(name string, args ...string) (string, error) {
 	return output(func(start func() error) error { return start() }, name, args...)
 }
 
-// output runs a command. begin calls start in the right namespace.
+// output runs a command, and waits for the addresses that it adds. begin calls start in the right namespace.
 func output(begin func(start func() error) error, name string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), CommandTimeout)
 	defer cancel()
@@ -217,8 +217,12 @@ func output(begin func(start func() error) error, name string, args ...string) (
 	if err == nil {
 		err = cmd.Wait()
 	}
+	line := strings.Join(cmd.Args, " ")
+	if err == nil && startsAddresses.MatchString(line) {
+		err = awaitAddresses()
+	}
 	if err != nil {
-		return stdout.String(), fmt.Errorf("%s: %w: %s%s", strings.Join(cmd.Args, " "), err, stdout.String(), stderr.String())
+		return stdout.String(), fmt.Errorf("%s: %w: %s%s", line, err, stdout.String(), stderr.String())
 	}
 	return strings.TrimRight(stdout.String(), "\n"), nil
 }
