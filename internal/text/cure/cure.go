@@ -17,11 +17,14 @@ func For(err error) string {
 	if ok && (silent.Reason == client.NotThere || silent.Reason == client.Refused) {
 		return howToStart()
 	}
-	if hasUnit() || inOwnPod() {
+	if HasSupervisor() {
 		return "try again, or read its log: " + logCommand("")
 	}
 	return "try again, or read the output of mknetd serve"
 }
+
+// HasSupervisor reports whether systemd or Kubernetes runs mknet. A restart then needs no process ID.
+func HasSupervisor() bool { return hasUnit() || inOwnPod() }
 
 // inOwnPod tells mknet's pod from that of a CI job, by a directory that only its image has.
 func inOwnPod() bool { return os.Getenv("KUBERNETES_SERVICE_HOST") != "" && exists("/iptables/nft") }
@@ -99,7 +102,7 @@ func ReloadResolver(flags []string, pid int) string {
 
 // ReadLog says where mknetd's log is.
 func ReadLog() string {
-	if hasUnit() || inOwnPod() {
+	if HasSupervisor() {
 		return "see mknetd's log: " + logCommand("")
 	}
 	return "read the output of mknetd serve"
@@ -107,7 +110,7 @@ func ReadLog() string {
 
 // ReadResolverLog says where the resolver's log is.
 func ReadResolverLog() string {
-	if hasUnit() || inOwnPod() {
+	if HasSupervisor() {
 		return "read its log: " + logCommand("-names")
 	}
 	return "read the output of mknetd names"

@@ -97,7 +97,7 @@ func guestOf(ctx context.Context, ep endpoint.Endpoint, shim string) string {
 		return "-"
 	case shim == "connected" || shim == "offline":
 		return "yes"
-	case shim == "alive" || shim == "hangs":
+	case shim == "alive" || shim == "hangs" || shim == "unknown":
 		return "?"
 	case ep.Mode.HasShim():
 		return "no"

@@ -152,12 +152,17 @@ func checkChildren(ctx context.Context, n *Input) (found []Finding) {
 	asking.Wait()
 	inUse := sync.OnceValue(n.namespacesInUse)
 	var problems []*childProblem
+	var unseen []endpoint.Endpoint
 	affected := map[*childProblem][]int{} // indices of endpoints
 	for i, ep := range n.endpoints {
 		if ep.State != endpoint.Ready || ep.DeleteRequested != nil { // its shim is meant to end
 			continue
 		}
 		statuses[i] = statuses[i].withReport(ctx, n.client, ep)
+		if statuses[i].State == "unknown" {
+			unseen = append(unseen, ep)
+			continue
+		}
 		problem := problemOf(ep, statuses[i])
 		if problem == nil {
 			continue
@@ -181,7 +186,7 @@ func checkChildren(ctx context.Context, n *Input) (found []Finding) {
 		f.Args = about(ep.Generation, len(affected[problem]))
 		found = append(found, f)
 	}
-	return found
+	return append(found, unseenShims(unseen)...)
 }
 
 type namespaceFile struct{ device, inode uint64 }

@@ -33,6 +33,9 @@ type ShimStatus struct {
 // Shim returns the status of the endpoint's shim. It gives the shim only a second, so that a list of
 // endpoints appears soon.
 func (n *Input) Shim(ctx context.Context, c *client.Client, ep endpoint.Endpoint) ShimStatus {
+	if ep.Binding != nil {
+		n.askOnce.Do(func() { n.health, _ = c.Health(ctx) }) // without it, mknetd counts as in our PID namespace
+	}
 	return n.askShim(ctx, ep, time.Second).withReport(ctx, c, ep)
 }
 
@@ -45,6 +48,8 @@ func (n *Input) askShim(ctx context.Context, ep endpoint.Endpoint, wait time.Dur
 		return ShimStatus{State: "parked"}
 	case ep.Binding == nil:
 		return ShimStatus{State: "unbound", since: ep.CreatedAt}
+	case n.isOutside():
+		return ShimStatus{State: "unknown"}
 	case ep.Binding.Carrier() == nil:
 		return ShimStatus{State: "joining", since: ep.Binding.BoundAt}
 	case !process.Lives(*ep.Binding.Carrier()):
