@@ -258,8 +258,6 @@ type Health struct {
 	LimitsExisting bool `json:"limitsExisting"`
 	// NamesFail says why no listed name can resolve, if an endpoint has one.
 	NamesFail string `json:"namesFail,omitempty"`
-	// PIDNamespace is mknetd's link /proc/self/ns/pid. The process IDs in its replies hold only in that namespace.
-	PIDNamespace string `json:"pidNamespace,omitempty"`
 }
 
 // CausePodPools is the code of a HealthCause: no pool has an address for an ordinary pod.

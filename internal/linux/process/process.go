@@ -27,12 +27,6 @@ func IsShim(p endpoint.Process) bool {
 	return err == nil && info.Path == shimPackage
 }
 
-// Namespace returns the caller's PID namespace, such as "pid:[4026531836]". It is empty if the kernel has none.
-func Namespace() string {
-	namespace, _ := os.Readlink("/proc/self/ns/pid")
-	return namespace
-}
-
 // Lives returns false if the process has certainly ended.
 func Lives(p endpoint.Process) bool {
 	pidfd, err := Open(p)

@@ -35,7 +35,7 @@ SHIM says whether mk-shim carries the packets of a child kernel:
   alive       mk-shim runs, but its status socket is out of reach
   hangs       mk-shim does not answer
   dead        mk-shim has exited
-  unknown     this command cannot see mk-shim: run it in mknetd's PID namespace
+  unknown     this command has another PID namespace or /proc than mknetd
   parked      the runtime has unbound the child on purpose
   unbound     no child has used the endpoint yet
 With a NAME, "offline" has the cause and the text that the shim has reported.

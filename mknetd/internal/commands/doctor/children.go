@@ -147,7 +147,7 @@ func checkChildren(ctx context.Context, n *Input) (found []Finding) {
 	statuses := make([]ShimStatus, len(n.endpoints))
 	var asking sync.WaitGroup
 	for i, ep := range n.endpoints { // all at once, so that hanging shims share one wait
-		asking.Go(func() { statuses[i] = n.askShim(ctx, ep, replyWait) })
+		asking.Go(func() { statuses[i] = n.askShim(ctx, n.client, ep, replyWait) })
 	}
 	asking.Wait()
 	inUse := sync.OnceValue(n.namespacesInUse)

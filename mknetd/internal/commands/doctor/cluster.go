@@ -25,7 +25,7 @@ func checkCluster(ctx context.Context, n *Input) []Finding {
 	n.noteError(n.daemonErr, n.runAllChecks())
 	found, err := n.ProbeNodes(ctx, n.Config.StateDir)
 	if err != nil {
-		return oneFor(cannotRun, "packets to other nodes cannot be tried: "+err.Error(), restartDaemon())
+		return oneFor(cannotRun, "packets to other nodes cannot be tried: "+err.Error(), n.restartDaemon())
 	}
 	return found
 }

@@ -179,7 +179,7 @@ func (n *Input) settings(ctx context.Context, w network, p plugin) []Finding {
 	if err == nil && !slices.ContainsFunc(conf.Pools, func(have api.Pool) bool { return have.Name == p.Pool }) {
 		found = append(found, finding("no-pool",
 			fmt.Sprintf("mknetd has no pool %q, which %s asks for", p.Pool, w.file),
-			"correct the name, or add the pool to "+n.ConfigAt+" and "+restartDaemon()))
+			"correct the name, or add the pool to "+n.ConfigAt+" and "+n.restartDaemon()))
 	}
 	return found
 }

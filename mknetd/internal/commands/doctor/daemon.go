@@ -141,7 +141,7 @@ func checkObjects(_ context.Context, n *Input) []Finding {
 	}
 	when := "at its next resync"
 	if n.Config.AuditInterval == 0 {
-		when = "only if you restart it with `" + restartCommand() + "`, because auditInterval is 0"
+		when = "only if you restart it " + n.howToRestart() + ", because auditInterval is 0"
 	}
 	var found []Finding
 	for _, c := range order {
@@ -166,7 +166,7 @@ func checkObjects(_ context.Context, n *Input) []Finding {
 			}
 		case c.orphan:
 			f.What = fmt.Sprintf("left by an earlier mknetd: %s %s", c.kind, more(first.Object, count))
-			f.Do = "to remove it, " + restartDaemon()
+			f.Do = "to remove it, " + n.restartDaemon()
 		case c.kind == "netns":
 			f.What = "the namespace of a container is gone: " + more(n.name(first.Generation), count)
 			f.Do = "nothing if it ended: mknetd releases its address " + when + ". If it runs, make it again. " +

@@ -82,16 +82,16 @@ func (n *Input) serverAdvice(ep endpoint.Endpoint) string {
 	switch {
 	case isStandIn(ep):
 		return "nothing if this host starts no children, or if their CNI network names servers. Otherwise " +
-			setKey + ", and " + restartDaemon()
+			setKey + ", and " + n.restartDaemon()
 	case ep.BaseDNS == nil && len(ep.DNS.Nameservers) > 0:
 		return "set dns.nameservers in its CNI network" + reachable + ", and make the container again: " +
 			n.showCommand(ep.Generation)
 	case hostdns.Base(&ep) == nil:
-		return setKey + ". Make the container again after you " + restartDaemon()
+		return setKey + ". Make the container again after you " + n.restartDaemon()
 	case ep.Mode.HasNIC():
-		return setKey + ". Renew the guest's DHCP lease after you " + restartDaemon()
+		return setKey + ". Renew the guest's DHCP lease after you " + n.restartDaemon()
 	}
-	return setKey + "; the running child gets the new servers if you " + restartDaemon()
+	return setKey + "; the running child gets the new servers if you " + n.restartDaemon()
 }
 
 // serverRoute says what may keep a child from a DNS server. It is zero if the server is on this host

@@ -48,7 +48,7 @@ func checkIPv6(ctx context.Context, n *Input) []Finding {
 	if unused := restart.NewIPv6(n.Config); len(unused) > 0 && n.daemonErr == nil {
 		return oneFor("range-unused",
 			fmt.Sprintf("%s has the range %s, but mknetd was started without it", n.ConfigAt, unused[0]),
-			"new endpoints get addresses from it if you "+restartDaemon())
+			"new endpoints get addresses from it if you "+n.restartDaemon())
 	}
 	users := n.usersOf(endpoint.IPv6)
 	if len(users) == 0 {

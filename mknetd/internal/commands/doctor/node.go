@@ -98,7 +98,11 @@ func checkNeighbours(_ context.Context, n *Input) (found []Finding) {
 		do := "let it send more slowly"
 		if sysctl, size := datapath.NeighbourTable(f); size > 0 && size < datapath.LargestNeighbourTable {
 			enlarge := cure.AsRoot(fmt.Sprintf("sysctl -w %s=%d", sysctl, 4*size))
-			do += ", or enlarge the table: " + enlarge + " && " + restartCommand()
+			then := ", and " + n.restartDaemon()
+			if command := n.restartCommand(); command != "" {
+				then = " && " + command
+			}
+			do += ", or enlarge the table: " + enlarge + then
 		}
 		for _, ep := range n.endpoints {
 			// An earlier endpoint may have had the address.

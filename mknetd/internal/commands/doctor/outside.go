@@ -4,27 +4,59 @@ package doctor
 // operator's container, these IDs name other processes. So doctor neither looks them up nor advises to kill them.
 
 import (
+	"net"
+	"os"
+	"strconv"
 	"strings"
+	"sync"
 
-	"mknet/internal/linux/process"
-	"mknet/internal/text/cure"
+	"github.com/prometheus/procfs"
+
+	"mknet/internal/linux/unixfd"
 	"mknet/mknetd/internal/records"
+	"mknet/spec/client"
 	"mknet/spec/endpoint"
 )
 
-const runInside = "run doctor in the PID namespace of mknetd"
+const runInside = "run doctor in mknetd's PID namespace, and with its /proc; nsenter has --pid and --mount for that"
 
-// isOutside reports whether mknetd has told a PID namespace that is not ours.
-func (n *Input) isOutside() bool {
-	return n.health.PIDNamespace != "" && n.health.PIDNamespace != process.Namespace()
+// vantage knows whether this program runs outside of mknetd's PID namespace.
+type vantage struct {
+	once      sync.Once
+	isOutside bool
 }
 
-// safeAdvice replaces advice that would stop mknetd by a process ID of another namespace.
-func (n *Input) safeAdvice(do string) string {
-	if n.isOutside() && !cure.HasSupervisor() && strings.Contains(do, restartCommand()) {
-		return runInside + ", because the fix restarts it"
+// isOutside reports whether mknetd's process IDs are not ours. It asks only once.
+func (n *Input) isOutside(c *client.Client) bool {
+	if c == nil { // the key socket is wrong
+		return false
 	}
-	return do
+	n.vantage.once.Do(func() { n.vantage.isOutside = hasOtherPIDs(strings.TrimPrefix(c.Addr(), "unix://")) })
+	return n.vantage.isOutside
+}
+
+// hasOtherPIDs reports whether the server of a socket has another PID namespace than this process and its /proc. It
+// asks the kernel, so the server may hang. A server that does not run has no process IDs.
+func hasOtherPIDs(socket string) bool {
+	conn, err := net.DialTimeout("unix", socket, replyWait)
+	if err != nil {
+		return false
+	}
+	defer conn.Close()
+	peer, err := unixfd.Peer(conn.(*net.UnixConn))
+	if err != nil {
+		return false
+	}
+	self, _ := os.Readlink("/proc/self") // missing in the /proc of a namespace below ours
+	if peer.Pid == 0 || self != strconv.Itoa(os.Getpid()) {
+		return true
+	}
+	server, err := procfs.NewProc(int(peer.Pid))
+	if err != nil { // hidepid
+		return false
+	}
+	status, err := server.NewStatus()
+	return err == nil && len(status.NSpids) > 1 // it has one ID for our namespace, and one for each below
 }
 
 // unseenShims returns the finding for the children whose shims may have ended.

@@ -42,5 +42,5 @@ func checkRouted(_ context.Context, n *Input) []Finding {
 			nft.SourceTime.Minutes(), more(strings.Join(names, ", "), len(clients)-len(names)+1)),
 		fmt.Sprintf("to admit them, add their networks to routedFrom in %s, such as `routedFrom: [%s]`. "+
 			"To admit no network without this note, write `routedFrom: []`. Then %s",
-			n.ConfigAt, netip.PrefixFrom(clients[0], clients[0].BitLen()), restartDaemon()))
+			n.ConfigAt, netip.PrefixFrom(clients[0], clients[0].BitLen()), n.restartDaemon()))
 }

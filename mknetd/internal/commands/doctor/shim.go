@@ -33,14 +33,11 @@ type ShimStatus struct {
 // Shim returns the status of the endpoint's shim. It gives the shim only a second, so that a list of
 // endpoints appears soon.
 func (n *Input) Shim(ctx context.Context, c *client.Client, ep endpoint.Endpoint) ShimStatus {
-	if ep.Binding != nil {
-		n.askOnce.Do(func() { n.health, _ = c.Health(ctx) }) // without it, mknetd counts as in our PID namespace
-	}
-	return n.askShim(ctx, ep, time.Second).withReport(ctx, c, ep)
+	return n.askShim(ctx, c, ep, time.Second).withReport(ctx, c, ep)
 }
 
 // askShim returns the status as the record, the list of processes and the shim's socket show it.
-func (n *Input) askShim(ctx context.Context, ep endpoint.Endpoint, wait time.Duration) ShimStatus {
+func (n *Input) askShim(ctx context.Context, c *client.Client, ep endpoint.Endpoint, wait time.Duration) ShimStatus {
 	switch {
 	case !ep.Mode.HasShim():
 		return ShimStatus{State: "-"}
@@ -48,7 +45,7 @@ func (n *Input) askShim(ctx context.Context, ep endpoint.Endpoint, wait time.Dur
 		return ShimStatus{State: "parked"}
 	case ep.Binding == nil:
 		return ShimStatus{State: "unbound", since: ep.CreatedAt}
-	case n.isOutside():
+	case n.isOutside(c):
 		return ShimStatus{State: "unknown"}
 	case ep.Binding.Carrier() == nil:
 		return ShimStatus{State: "joining", since: ep.Binding.BoundAt}

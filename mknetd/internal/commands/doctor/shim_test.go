@@ -44,7 +44,7 @@ func TestRuntimeWithoutMainThreadIsAlive(t *testing.T) {
 		return err
 	})
 	ep := l.child(&endpoint.Process{PID: stat.PID, StartTime: stat.Starttime})
-	if got := l.askShim(t.Context(), ep, time.Second).State; got != "alive" {
+	if got := l.askShim(t.Context(), l.client, ep, time.Second).State; got != "alive" {
 		t.Errorf("the shim is %s, want alive", got)
 	}
 }

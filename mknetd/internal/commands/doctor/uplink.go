@@ -42,7 +42,7 @@ func checkIPv4(_ context.Context, n *Input) []Finding {
 	}
 	return one("the host has no IPv4 default route, so "+who+" cannot reach the internet",
 		"nothing if you want that. Otherwise add the route, which `ip route` lacks. If the host has only IPv6, set prefix6 and childPool6 in "+n.ConfigAt+
-			", and make the endpoints again after you "+restartDaemon())
+			", and make the endpoints again after you "+n.restartDaemon())
 }
 
 // routesAll6 returns true if the host has an IPv6 route to the internet. It sends no packet.
