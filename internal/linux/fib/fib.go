@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"strconv"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -14,9 +15,11 @@ import (
 	"mknet/internal/linux/nldump"
 )
 
-// Lookup returns the route that the kernel would use for addr, or nil (ip route get fibmatch).
+// Lookup returns the route that the kernel would use for addr, or nil (ip route get fibmatch). The zone of a
+// link-local address may be the index of its link.
 func Lookup(h *netlink.Handle, addr netip.Addr) (*netlink.Route, error) {
-	routes, err := h.RouteGetWithOptions(addr.AsSlice(), &netlink.RouteGetOptions{FIBMatch: true})
+	link, _ := strconv.Atoi(addr.Zone()) // 0 is any link
+	routes, err := h.RouteGetWithOptions(addr.AsSlice(), &netlink.RouteGetOptions{FIBMatch: true, OifIndex: link})
 	switch {
 	case errors.Is(err, unix.ENETUNREACH), errors.Is(err, unix.EHOSTUNREACH),
 		errors.Is(err, unix.EACCES), errors.Is(err, unix.EINVAL):

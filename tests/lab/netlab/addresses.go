@@ -2,14 +2,17 @@ package netlab
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"regexp"
+	"strings"
+	"testing"
 
 	"golang.org/x/sys/unix"
 )
 
-// startsAddresses matches a command line that may add an address, or bring up a link with its addresses.
-var startsAddresses = regexp.MustCompile(`(?s)\bip\b.*( addr(ess)? (add|replace) | up\b| -batch )`)
+// addsAddress matches a command line that may add an IPv6 address.
+var addsAddress = regexp.MustCompile(`(?s)\bip\b.*( nodad\b| addr(ess)? (add|replace) .*::| -batch )`)
 
 // awaitAddresses waits until the kernel accepts packets to the new IPv6 addresses of all namespaces. Even with nodad,
 // `ip` returns before that, and on a busy machine a datagram is lost. One worker of the kernel starts all addresses
@@ -25,4 +28,18 @@ func awaitAddresses() error {
 		}
 		return End{Link: "lo", Addr: "2001:db8::1/128"}.raise()
 	})
+}
+
+// AddressBacklog returns a shell command that keeps the kernel's worker busy for a moment, as a loaded host does. Each
+// address of a link that comes up is one of its tasks, and a new address waits behind them.
+func AddressBacklog(t *testing.T) string {
+	t.Helper()
+	var batch strings.Builder
+	for i := range 2000 {
+		fmt.Fprintf(&batch, "address add fd77::%x dev v0 nodad\n", i+1)
+	}
+	busy := New(t)
+	busy.Run(t, "sh", "-ec", `ip link add v0 type veth peer v1; ip link set v1 up; ip -batch $0
+		sysctl net.ipv6.conf.v0.keep_addr_on_down=1`, WriteFile(t, batch.String()))
+	return fmt.Sprintf("ip -n %[1]s link set v0 down; ip -n %[1]s link set v0 up", busy.Name)
 }

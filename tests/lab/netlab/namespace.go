@@ -218,7 +218,7 @@ func output(begin func(start func() error) error, name string, args ...string) (
 		err = cmd.Wait()
 	}
 	line := strings.Join(cmd.Args, " ")
-	if err == nil && startsAddresses.MatchString(line) {
+	if err == nil && addsAddress.MatchString(line) {
 		err = awaitAddresses()
 	}
 	if err != nil {

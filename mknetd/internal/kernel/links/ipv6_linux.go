@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"path"
+	"strconv"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -84,12 +85,20 @@ func (s nsHandle) address6(l netlink.Link, addr netip.Addr) (netip.Prefix, error
 
 // awaitLocal returns when the kernel accepts packets to an address. It only has to wait on an
 // overloaded host, because other steps lie between the address and this one.
-func awaitLocal(o *Object, s nsHandle, _ netlink.Link) error {
-	return fib.AwaitLocal(s.route.Handle, o.Via, 10*time.Second)
+func awaitLocal(o *Object, s nsHandle, l netlink.Link) error {
+	return fib.AwaitLocal(s.route.Handle, scoped(o.Via, l), 10*time.Second)
 }
 
-func checkLocal(o *Object, s nsHandle, _ netlink.Link) ([]problem, error) {
-	if isLocal, err := fib.IsLocal(s.route.Handle, o.Via); isLocal || err != nil {
+// scoped ties a link-local address to its link, because the links of other attachments have the same one.
+func scoped(addr netip.Addr, l netlink.Link) netip.Addr {
+	if !addr.IsLinkLocalUnicast() {
+		return addr
+	}
+	return addr.WithZone(strconv.Itoa(l.Attrs().Index))
+}
+
+func checkLocal(o *Object, s nsHandle, l netlink.Link) ([]problem, error) {
+	if isLocal, err := fib.IsLocal(s.route.Handle, scoped(o.Via, l)); isLocal || err != nil {
 		return nil, err
 	}
 	return missingObject(), nil

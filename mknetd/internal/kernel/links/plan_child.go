@@ -41,6 +41,9 @@ func (p *Plan) addChild(ep endpoint.Endpoint) {
 	for _, ip := range ep.IPs() {
 		p.addChildRoutes(ep, ip)
 	}
+	if ep.DualStack() { // the kernel starts IPv6 addresses in the background, in their order
+		p.afterFirewall(localStep(ep.PeerLink, transitPeer6))
+	}
 }
 
 // tableSteps returns the last route of a child's table, and the rule that leads the packets of its link there.
@@ -76,8 +79,8 @@ func (p *Plan) addChildIPv6(ep endpoint.Endpoint) {
 		// The source of the host's own packets and errors.
 		unroutedAddressStep(inHost, ep.HostLink, Single(ep.HostAddress6())),
 		unroutedAddressStep(inHost, ep.HostLink, linkLocal(endpoint.ChildGateway6)),
-		addressStep(inNS, ep.PeerLink, linkLocal(transitPeer6)),
 		addressStep(inNS, ep.ChildLink(), linkLocal(ep.IPv6.Gateway)),
+		addressStep(inNS, ep.PeerLink, linkLocal(transitPeer6)), // the last one; see addChild
 	)
 }
 

@@ -48,13 +48,7 @@ func (p *Plan) addPod(ep endpoint.Endpoint) {
 			NoPrefixRoute: true,
 			Initial:       true,
 		})
-		p.afterFirewall(Step{
-			Kind:    localKind,
-			Where:   inNS,
-			Link:    ep.IfName,
-			Via:     ep.IPv6.Address,
-			Initial: true,
-		})
+		p.afterFirewall(localStep(ep.IfName, ep.IPv6.Address))
 	}
 }
 

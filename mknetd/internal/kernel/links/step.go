@@ -60,6 +60,11 @@ func sysctlStep(where, link, family, key, value string) Step {
 	}
 }
 
+// localStep makes ADD wait until the kernel accepts packets to an IPv6 address in the namespace.
+func localStep(link string, address netip.Addr) Step {
+	return Step{Kind: localKind, Where: inNS, Link: link, Via: address, Initial: true}
+}
+
 func addressStep(where, link string, address netip.Prefix) Step {
 	return Step{
 		Kind:   addressKind,
