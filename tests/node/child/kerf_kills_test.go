@@ -45,8 +45,25 @@ func watchLeaks(t *testing.T, n *node.Node) *leaks {
 }
 
 // probe sends from the child to an unlisted address in both families, and reports whether any packet has leaked so
-// far. It sets the host's link up, because that of mk_vnet receives also while it is down.
+// far. If a DEL has set the host's link down meanwhile, the child sends again. The leaks of each try count.
 func (l *leaks) probe(r *kerfRun) (leaked bool) {
+	const mostDowns = 3 // several steps of a DEL do that
+	sent, stayedUp := l.send(r)
+	for i := 0; i < mostDowns && !stayedUp; i++ {
+		sent, stayedUp = l.send(r)
+	}
+	if sent < uint64(len(l.servers)) {
+		l.t.Errorf("the child has sent only %d packets", sent)
+	}
+	for _, server := range l.servers {
+		_, err := netlab.Arrived(l.t, server)
+		leaked = leaked || !errors.Is(err, netlab.ErrDropped)
+	}
+	return leaked || !strings.Contains(netlab.Run(l.t, "nft", "list table inet leaks"), "counter packets 0 ")
+}
+
+// send sets the host's link up, because that of mk_vnet receives also while it is down.
+func (l *leaks) send(r *kerfRun) (packets uint64, stayedUp bool) {
 	link, err := net.InterfaceByName(r.link())
 	netlab.Must(l.t, err)
 	netlab.Run(l.t, "ip", "link", "set", link.Name, "up")
@@ -62,14 +79,10 @@ func (l *leaks) probe(r *kerfRun) (leaked bool) {
 			netlab.Must(l.t, err)
 		})
 	}
-	for _, server := range l.servers {
-		_, err := netlab.Arrived(l.t, server)
-		leaked = leaked || !errors.Is(err, netlab.ErrDropped)
-	}
-	if sent := child.LinkCounters(l.t, "eth0").TxPackets - before; sent < uint64(len(l.servers)) {
-		l.t.Errorf("the child has sent only %d packets", sent)
-	}
-	return leaked || !strings.Contains(netlab.Run(l.t, "nft", "list table inet leaks"), "counter packets 0 ")
+	packets = child.LinkCounters(l.t, "eth0").TxPackets - before
+	link, err = net.InterfaceByIndex(link.Index)
+	netlab.Must(l.t, err)
+	return packets, link.Flags&net.FlagUp != 0
 }
 
 // wantClosed probes the NIC if a kernel runs behind it. That kernel must not halt meanwhile.
