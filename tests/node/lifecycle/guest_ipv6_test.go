@@ -82,6 +82,7 @@ ip address add $new_ip6_address/128 dev ens1 && echo bound $new_ip6_address $new
 	each("DHCPv6", func(t *testing.T, w *node.Workload) {
 		want := fmt.Sprintf("bound %s 4294967295 %s guests.test", w.Endpoint.GuestView().Address6.Addr(), netlab.InternetAddr6)
 		awaitOutput(t, w.Namespace, "cat "+dir+"/"+w.Endpoint.ContainerID+".log", want)
+		awaitOutput(t, w.Namespace, "ip -6 address show dev ens1 -tentative", "scope global")
 		downloadIn(t, n, w, netlab.IPv6)
 	})
 	t.Cleanup(func() { // a DEL of portmap would leave its shared chains
