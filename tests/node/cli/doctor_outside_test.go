@@ -53,13 +53,13 @@ func TestCommandsInAnotherPIDNamespace(t *testing.T) {
 		t.Errorf("doctor has a false alarm beside mknetd: %q", found)
 	}
 	children := commandBehind(inContainer, n, "doctor", "--check", "children")
-	netlab.Contains(t, children, "kid", "PID namespace")
+	netlab.Contains(t, children, "cannot see", "kid", "PID and mount namespaces of mknetd")
 	wantWithout(t, children, "has ended", "delete")
 
 	needRestart(t, n)
 	netlab.Contains(t, n.Command("doctor", "--check", "restart"), "restart mknetd: ", "reload the DNS proxy: ", "kill ")
 	restart := commandBehind(inContainer, n, "doctor", "--check", "restart")
-	netlab.Contains(t, restart, "restart mknetd in its own PID namespace", "PID namespace of the DNS proxy")
+	netlab.Contains(t, restart, "restart mknetd in its own PID namespace", "restart the DNS proxy in its own")
 	wantWithout(t, restart, "kill ")
 }
 

@@ -77,6 +77,11 @@ var (
 		"mk-shim does not answer",
 		"kill it, and have the runtime start it again",
 	}
+	shimUnseen = childProblem{
+		cannotRun, showIt,
+		"doctor cannot see whether the shim of a child kernel runs",
+		"run doctor in the PID and mount namespaces of mknetd",
+	}
 	embedderDead = childProblem{
 		"embedder-dead", deleteIt,
 		"a runtime or the shim inside it has ended, so a child kernel has no network",
@@ -152,17 +157,12 @@ func checkChildren(ctx context.Context, n *Input) (found []Finding) {
 	asking.Wait()
 	inUse := sync.OnceValue(n.namespacesInUse)
 	var problems []*childProblem
-	var unseen []endpoint.Endpoint
 	affected := map[*childProblem][]int{} // indices of endpoints
 	for i, ep := range n.endpoints {
 		if ep.State != endpoint.Ready || ep.DeleteRequested != nil { // its shim is meant to end
 			continue
 		}
 		statuses[i] = statuses[i].withReport(ctx, n.client, ep)
-		if statuses[i].State == "unknown" {
-			unseen = append(unseen, ep)
-			continue
-		}
 		problem := problemOf(ep, statuses[i])
 		if problem == nil {
 			continue
@@ -186,7 +186,7 @@ func checkChildren(ctx context.Context, n *Input) (found []Finding) {
 		f.Args = about(ep.Generation, len(affected[problem]))
 		found = append(found, f)
 	}
-	return append(found, unseenShims(unseen)...)
+	return found
 }
 
 type namespaceFile struct{ device, inode uint64 }
@@ -220,6 +220,9 @@ func (n *Input) childAdvice(problem *childProblem, first endpoint.Endpoint) stri
 func problemOf(ep endpoint.Endpoint, s ShimStatus) *childProblem {
 	if problem := reportedProblems[s.Offline.Cause]; problem != nil {
 		return problem
+	}
+	if s.State == "unknown" {
+		return &shimUnseen
 	}
 	abandoned := s.State == "joining" && ep.Binding.By.PID != 0 && !process.Lives(ep.Binding.By)
 	if ep.Binding != nil && ep.Binding.Runtime != nil {

@@ -13,12 +13,8 @@ import (
 	"github.com/prometheus/procfs"
 
 	"mknet/internal/linux/unixfd"
-	"mknet/mknetd/internal/records"
 	"mknet/spec/client"
-	"mknet/spec/endpoint"
 )
-
-const runInside = "run doctor in mknetd's PID namespace, and with its /proc; nsenter has --pid and --mount for that"
 
 // vantage knows whether this program runs outside of mknetd's PID namespace.
 type vantage struct {
@@ -57,13 +53,4 @@ func hasOtherPIDs(socket string) bool {
 	}
 	status, err := server.NewStatus()
 	return err == nil && len(status.NSpids) > 1 // it has one ID for our namespace, and one for each below
-}
-
-// unseenShims returns the finding for the children whose shims may have ended.
-func unseenShims(children []endpoint.Endpoint) []Finding {
-	if len(children) == 0 {
-		return nil
-	}
-	names := more(records.Name(children[0]), len(children))
-	return oneFor(cannotRun, "doctor cannot see whether the shim of a child kernel runs: "+names, runInside)
 }

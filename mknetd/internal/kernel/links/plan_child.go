@@ -41,7 +41,9 @@ func (p *Plan) addChild(ep endpoint.Endpoint) {
 	for _, ip := range ep.IPs() {
 		p.addChildRoutes(ep, ip)
 	}
-	if ep.DualStack() { // the kernel starts IPv6 addresses in the background, in their order
+	// The kernel starts IPv6 addresses in the background. Since Linux 6.9 it keeps their order, so ADD waits only for
+	// the last one.
+	if ep.DualStack() {
 		p.afterFirewall(localStep(ep.PeerLink, transitPeer6))
 	}
 }
